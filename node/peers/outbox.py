@@ -285,7 +285,8 @@ class Outbox:
     def on_keepalives(self, sender: NodeId, ballots: Container[tuple[RepoId, Ballot]]) -> None:
         """Keeps waiting for the replies of a peer that is still working on these ballots (C14)."""
         now = self._clock.now()
-        for request in self._waiting.values():
+        # A breaker that closes makes coordinators send more requests, so iterate over a copy.
+        for request in list(self._waiting.values()):
             if request.to == sender and (request.repository, request.ballot) in ballots:
                 request.deadline_at = now + request.wait_s
                 self._breakers.answered(sender, 0.0, now)

@@ -418,3 +418,14 @@ async def test_a_stopping_node_does_not_wait_for_ever() -> None:
     await here.outbox.stop()
     assert asyncio.get_running_loop().time() - began == pytest.approx(STOP_S)
     assert here.post.stopped
+
+
+@simulated
+async def test_a_keepalive_that_closes_a_breaker_may_cause_new_requests(monkeypatch) -> None:
+    here = await desk()
+    asked = claim()
+    await here.asked(asked)
+    monkeypatch.setattr(here.breakers, "answered", lambda *_: here.outbox.send(THREE, asked, 2.0))
+    here.outbox.on_keepalives(TWO, {(asked.repository, asked.ballot)})
+    await asyncio.sleep(0)
+    assert [to for to, _ in here.post.posted] == [TWO, THREE]
