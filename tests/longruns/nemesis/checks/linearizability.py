@@ -54,6 +54,9 @@ class Call(Generic[Act]):
     start: float
     end: float
     action: Act
+    effect: Hashable = None
+    """Calls without a response are interchangeable if they name the same effect. The search then
+    takes them in the order of their starts, instead of trying every subset."""
 
 
 class Verdict(Enum):
@@ -104,6 +107,9 @@ class _Search(Generic[State, Act]):
         self._writes: dict[int, Call[Act]] = {}
         """The pending writes, keyed by their bit."""
         self._reads: dict[int, Call[Act]] = {}
+        self._latest_with: dict[Hashable, int] = {}
+        self._predecessors: dict[int, int] = {}
+        """For the bit of an interchangeable call, the bit of the previous one."""
         self._free: list[int] = []
         self._bits = 0
         self._most = 1
@@ -136,6 +142,9 @@ class _Search(Generic[State, Act]):
             }
         else:
             self._writes[bit] = call
+            if call.effect is not None and math.isinf(call.end):
+                self._predecessors[bit] = self._latest_with.get(call.effect, 0)
+                self._latest_with[call.effect] = bit
         return bit
 
     def _end(self, bit: int) -> None:
@@ -162,7 +171,8 @@ class _Search(Generic[State, Act]):
                 kept.add((state, done & ~bit))
                 continue
             for other, call in self._writes.items():
-                if done & other:
+                is_out_of_turn = self._predecessors.get(other, 0) & ~done
+                if done & other or is_out_of_turn:
                     continue
                 for after in self._model.step(state, call.action):
                     reached = (after, self._looked(after, done | other))

@@ -143,13 +143,14 @@ def _calls(
 ) -> Iterator[Call[Report | None]]:
     for report in reports:
         if report.told is not Told.REFUSED:
-            call = Call(report.start, inf if report.told is Told.UNKNOWN else report.end, report)
+            end = inf if report.told is Told.UNKNOWN else report.end
+            call = Call(report.start, end, report, effect=report.value)
             yield call
             if _repeat_may_look_new(report, of_all_refs):
                 yield call
         has_copy_in_transit = any(not post.answer for post in report.posts[:-1])
         if has_copy_in_transit:
-            yield Call(report.end, inf, replace(report, told=Told.UNKNOWN))
+            yield Call(report.end, inf, replace(report, told=Told.UNKNOWN), effect=report.value)
     afterwards = max(report.end for report in reports) + 1
     yield Call(afterwards, afterwards, None)
 

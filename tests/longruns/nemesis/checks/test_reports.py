@@ -26,6 +26,10 @@ TRUE = {
     "deleting twice": ([report(ZERO, 3), report(ZERO, 4)], ["a", "b", ZERO]),
     "an unknown push without effect": ([report("c", 3, Told.UNKNOWN, posts=REPEATED)], "ab"),
     "an unknown push with a late effect": ([report("c", 0, Told.UNKNOWN, posts=REPEATED)], "abc"),
+    "many unknown pushes, of which some are written": (
+        [report(value, 3, Told.UNKNOWN, posts=REPEATED) for value in "cd" * 30],
+        "ab" + "cd" * 10,
+    ),
     "a copy that arrives after git has ended": (
         [report("c", 3, posts=OVERTAKEN), report("b", 4)],
         "abcbc",
