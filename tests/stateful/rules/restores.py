@@ -127,7 +127,9 @@ def restore_fully(s, *options):
         _check_settings_kept(s, wanted)
     if result.code:
         commands = backups.printed_commands(result.err)
-        require(commands, f"the restore failed, and suggests no command: {result.err}")
+        # No command can complete a repository that every backup has only in part.
+        if not s.backups.saved[number].unfinished:
+            require(commands, f"the restore failed, and suggests no command: {result.err}")
         # Other commands are alternatives.
         for command in (each for each in commands if each[0] == "restore"):
             followed = _restore(s, command)
