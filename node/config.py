@@ -227,7 +227,10 @@ class Issuer(BaseModel):
     @field_validator("graph_url")
     @classmethod
     def _graph(cls, value: str) -> str:
-        if value and not (is_protected(value := _http_url(value)) and urlsplit(value).path):
+        if not value:
+            return value
+        value = _http_url(value)
+        if not (is_protected(value) and urlsplit(value).path):
             raise ValueError(
                 "graph_url must be an https:// URL with a version, "
                 "such as https://graph.microsoft.com/v1.0"
@@ -933,9 +936,12 @@ class Config(BaseSettings):
     @field_validator("otlp_url")
     @classmethod
     def _receiver(cls, value: str | None) -> str | None:
-        if value and not urlsplit(value := _http_url(value)).path:
+        if not value:
+            return None
+        value = _http_url(value)
+        if not urlsplit(value).path:
             raise ValueError(f"the URL must include its path, for example {value}/v1/traces")
-        return value or None
+        return value
 
     @field_validator("hook_targets")
     @classmethod
@@ -1053,7 +1059,10 @@ class Config(BaseSettings):
 
     def _receiver_elsewhere(self) -> Iterator[tuple[str, bool]]:
         for name, url in (("otlp_url", self.otlp_url), ("lfs_endpoint", self.lfs_endpoint)):
-            if url and not is_loopback_host((parts := urlsplit(url)).hostname):
+            if not url:
+                continue
+            parts = urlsplit(url)
+            if not is_loopback_host(parts.hostname):
                 yield f"{name} = {url}", parts.scheme == "https"
 
     @property

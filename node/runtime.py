@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass
+from functools import partial
 
 import structlog
 
@@ -190,11 +191,26 @@ class Runtime:
         self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
         self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
         self.housekeeping = housekeeping = Housekeeping(base, replication, git)
+
         self.service = _client_service(
-            base, replication, repairs, placement, health, git, admin, housekeeping
+            base=base,
+            replication=replication,
+            repairs=repairs,
+            placement=placement,
+            health=health,
+            git=git,
+            admin=admin,
+            housekeeping=housekeeping,
         )
         self.serving = _peer_service(
-            base, replication, repairs, placement, health, git, housekeeping, adapters.host_keys
+            base=base,
+            replication=replication,
+            repairs=repairs,
+            placement=placement,
+            health=health,
+            git=git,
+            housekeeping=housekeeping,
+            host_keys=adapters.host_keys,
         )
         self.messages = PeerMessages(
             self.cluster.peers.outbox,
@@ -204,6 +220,7 @@ class Runtime:
             placement.read_replicas,
             base.tasks,
         )
+
         self.nodes = self.cluster.nodes
         self.membership = replication.membership
         self.readiness = health.readiness
@@ -235,16 +252,19 @@ class Runtime:
             rebalancer,
         )
         self.storage.fence.subscribe(self.membership, restorer, self.readiness.arrival, *fenced)
-        for follower in (
+
+        node_followers = (
             peers,
             self.membership.upgrade,
             admin.node_list,
             admin.addresses,
             admin.outposts,
             rebalancer,
-        ):
+            placement.last_uses,
+        )
+        for follower in node_followers:
             self.nodes.subscribe(follower.on_nodes_changed)
-        self.nodes.subscribe(placement.last_uses.on_nodes_changed)
+
         self.cluster.catalog.subscribe(
             placement.access,
             lambda tags: admin.node_list.on_lists_changed(),
@@ -254,19 +274,17 @@ class Runtime:
         )
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         self.cluster.locator.subscribe(self.git.directory.locations)
+
         peers.heartbeats.subscribe(placement.lag_detector.since)
         peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
         peers.subscribe_to_pongs(self.readiness.arrival.on_pong)
-        for listener in (
-            self.adapters.host_keys,
-            placement.access,
-            placement.lag_detector,
-            repairs.anti_entropy,
-        ):
-            if listener is not None:
-                peers.subscribe_to_pongs(listener.on_pong)
+        if self.adapters.host_keys is not None:
+            peers.subscribe_to_pongs(self.adapters.host_keys.on_pong)
+        peers.subscribe_to_pongs(placement.access.on_pong)
+        peers.subscribe_to_pongs(placement.lag_detector.on_pong)
+        peers.subscribe_to_pongs(repairs.anti_entropy.on_pong)
 
     async def start(self) -> None:
         """Replay the journal, remove leftover files, and connect to the peers. Then settle the
@@ -275,10 +293,24 @@ class Runtime:
         if self.storage.journal.epochs.member_record.state is not MemberState.REJOINING:
             await self.replication.replicas.replay_once()
         peers = self.cluster.peers
-        spawn = self.base.tasks.spawn
-        supervisor = self.base.supervisor.run
         await self.placement.last_uses.resume()
         await peers.outbox.start(self.messages)
+        self._start_background_tasks()
+        await self.membership.start()
+        self.readiness.started = True
+
+        identity = self.storage.journal.identity
+        log.info(
+            "node started",
+            node=identity.node,
+            transport=peers.transport.name,
+            journal=identity.journal,
+        )
+
+    def _start_background_tasks(self) -> None:
+        peers = self.cluster.peers
+        spawn = self.base.tasks.spawn
+        supervisor = self.base.supervisor.run
         spawn(peers.heartbeats.run())
         spawn(supervisor("the transport monitor", peers.watch_transport))
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
@@ -309,28 +341,16 @@ class Runtime:
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
         if certificate := self.adapters.certificate:
-            spawn(
-                supervisor(
-                    "the renewal of the certificate",
-                    lambda: keep_renewed(certificate, self.env.clock),
-                )
-            )
+            renew = partial(keep_renewed, certificate, self.env.clock)
+            spawn(supervisor("the renewal of the certificate", renew))
         if self.env.config.otlp_url:
             spawn(supervisor("the traces", self.base.traces.run))
-        await self.membership.start()
-        self.readiness.started = True
-        identity = self.storage.journal.identity
-        log.info(
-            "node started",
-            node=identity.node,
-            transport=peers.transport.name,
-            journal=identity.journal,
-        )
 
     def drain(self) -> None:
         """Fail the readiness probe, and forward new requests to other voters.
         The node keeps voting until ``stop``."""
-        self.readiness.stopping = self.service.routing.stopping = True
+        self.readiness.stopping = True
+        self.service.routing.stopping = True
         self.readiness.balancers.leave()
 
     async def stop(self) -> None:
@@ -404,26 +424,21 @@ class Base:
         self.supervisor = Supervisor(adapters.clock)
         cluster = _cluster_view(config, adapters, self.supervisor)
         clock = cluster.peers.clock
-        env = Environment(
-            config, clock, adapters.entropy, adapters.signer, Faults(config.fault_points)
-        )
+        faults = Faults(config.fault_points)
+        env = Environment(config, clock, adapters.entropy, adapters.signer, faults)
         storage = Storage(
             journal, store, Fence(), DamageSigns(), DirtySet(config.join_packs), asyncio.Event()
         )
         self.disk = Disk(config, journal, store)
+
         self.traces = Traces(env, journal)
         report = Report(debug=config.log_level == "debug")
-        transactions = Transactions(
-            journal, clock, report, self.traces.add if config.otlp_url else None
-        )
+        add_trace = self.traces.add if config.otlp_url else None
+        transactions = Transactions(journal, clock, report, add_trace)
         transfers = Transfers(config.move_bytes_per_s, clock, transactions)
         files = FileCopies(config, cluster.peers, store.files, transfers)
-        self.parts = (
-            env,
-            storage,
-            cluster,
-            NodeActivity(transactions, transfers, files, report, Alarms()),
-        )
+        activity = NodeActivity(transactions, transfers, files, report, Alarms())
+        self.parts = (env, storage, cluster, activity)
 
 
 def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) -> ClusterView:
@@ -434,16 +449,16 @@ def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) ->
     identity = adapters.identity or ClusterIdentity(journal.epochs)
     router = Router(clock, sorted(nodes.others), adapters.transport, adapters.fallback)
     peers = Peers(
-        config,
-        nodes,
-        clock,
-        adapters.direct,
-        router,
-        journal,
-        adapters.epochs,
-        budget,
-        supervisor,
-        identity,
+        config=config,
+        nodes=nodes,
+        local_clock=clock,
+        direct=adapters.direct,
+        router=router,
+        journal=journal,
+        epochs=adapters.epochs,
+        budget=budget,
+        supervisor=supervisor,
+        identity=identity,
     )
     majority = Majority(config.me, peers, peers.clock)
     catalog = Catalog(nodes)
@@ -462,7 +477,14 @@ class Replication:
         self.distributor = Distributor(env, cluster)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
         self.membership = Membership(
-            env, storage, cluster, activity, self.replicas, base.tasks, show_voucher, grace_s
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            activity=activity,
+            replicas=self.replicas,
+            tasks=base.tasks,
+            show=show_voucher,
+            grace_s=grace_s,
         )
 
 
@@ -474,17 +496,25 @@ class Repairs:
         replicas = replication.replicas
         membership = replication.membership
         checker = ReplicaChecker(env, storage, replicas)
-        repair = Repair(env, storage, cluster, activity.alarms, replicas, checker, membership)
+        repair = Repair(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            alarms=activity.alarms,
+            replicas=replicas,
+            checker=checker,
+            membership=membership,
+        )
         self.large_files = LfsReconciler(env, storage, activity.files)
         self.scrub = Scrub(
-            env,
-            storage,
-            cluster.catalog,
-            activity.alarms,
-            replicas,
-            checker,
-            repair,
-            self.large_files,
+            env=env,
+            storage=storage,
+            catalog=cluster.catalog,
+            alarms=activity.alarms,
+            replicas=replicas,
+            checker=checker,
+            repair=repair,
+            files=self.large_files,
         )
         self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub)
         self.anti_entropy = AntiEntropy(
@@ -504,17 +534,23 @@ class Placement:
         replicas = replication.replicas
         followed = storage.journal.followed
         self.access = Access(
-            env,
-            storage,
-            cluster,
-            replicas,
-            repairs.read_repair,
-            adapters.access_stamp,
-            adapters.index_folder,
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            replicas=replicas,
+            read_repair=repairs.read_repair,
+            stamp=adapters.access_stamp,
+            index_folder=adapters.index_folder,
         )
         self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
         self.hooks = Sender(
-            env, storage, cluster, replicas, self.access, self.access.changed, adapters.hooks
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            replicas=replicas,
+            access=self.access,
+            records_changed=self.access.changed,
+            edges=adapters.hooks,
         )
         self.copies = IncomingCopies(
             env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks
@@ -550,33 +586,41 @@ class Health:
             cluster.peers, disk, self.slow_disk, access, lag_detector
         )
         readiness = NodeReadiness(
-            env.config,
-            storage.fence,
-            cluster,
-            activity.transfers,
-            disk,
-            access,
-            lag_detector,
-            degradation,
+            config=env.config,
+            fence=storage.fence,
+            cluster=cluster,
+            transfers=activity.transfers,
+            disk=disk,
+            access=access,
+            lag=lag_detector,
+            degradation=degradation,
         )
         problems = NodeProblems(
-            storage,
-            cluster,
-            activity,
-            disk,
-            membership,
-            access,
-            readiness,
-            base.supervisor,
-            adapters.certificate,
-            bucket,
+            storage=storage,
+            cluster=cluster,
+            activity=activity,
+            disk=disk,
+            membership=membership,
+            access=access,
+            readiness=readiness,
+            supervisor=base.supervisor,
+            certificate=adapters.certificate,
+            bucket=bucket,
         )
+
         self.readiness = readiness
         self.data = DataStatus(disk, repairs.scrub, repairs.backfill, repairs.large_files, bucket)
-        delivery = placement.hooks.delivery
-        host_keys = adapters.host_keys
         self.status = NodeStatus(
-            *base.parts, membership, readiness, problems, self.data, delivery, host_keys
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            activity=activity,
+            membership=membership,
+            readiness=readiness,
+            problems=problems,
+            data=self.data,
+            delivery=placement.hooks.delivery,
+            host_keys=adapters.host_keys,
         )
 
 
@@ -603,45 +647,65 @@ class GitServices:
         self.contents = RepositoryContents(
             env, storage, cluster, replicas, read_repair, self.fetches
         )
+
         self.writes = writes = Writes(
-            env,
-            storage,
-            cluster,
-            activity.transactions,
-            replicas,
-            replication.records,
-            disk,
-            read_repair,
-            reads,
-            access,
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transactions=activity.transactions,
+            replicas=replicas,
+            records=replication.records,
+            disk=disk,
+            read_repair=read_repair,
+            reads=reads,
+            access=access,
         )
+
         self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
         relatives = Relatives(storage.journal, cluster.catalog, access, reads)
-        files = activity.files
-        relays = replication.relays
         distributor = replication.distributor
         self.lfs = LargeFileService(
-            env, storage, files, relays, bucket, disk, writes, access, quotas, relatives
+            env=env,
+            storage=storage,
+            files=activity.files,
+            relays=replication.relays,
+            bucket=bucket,
+            disk=disk,
+            writes=writes,
+            access=access,
+            quotas=quotas,
+            relatives=relatives,
         )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
+
         self.pushes = Pushes(
-            env, storage, replicas, distributor, disk, read_repair, reads, writes, quotas, self.lfs
+            env=env,
+            storage=storage,
+            replicas=replicas,
+            distributor=distributor,
+            disk=disk,
+            read_repair=read_repair,
+            reads=reads,
+            writes=writes,
+            quotas=quotas,
+            files=self.lfs,
         )
         self.metadata = MetadataStore(
-            env, storage, distributor, self.contents, reads, writes, access, quotas
+            env=env,
+            storage=storage,
+            distributor=distributor,
+            contents=self.contents,
+            reads=reads,
+            writes=writes,
+            access=access,
+            quotas=quotas,
         )
-        self.protector = Protector(
-            env.config,
-            storage.journal,
-            replicas,
-            access,
-            RequiredStatuses(reads, self.metadata, access),
-        )
+        statuses = RequiredStatuses(reads, self.metadata, access)
+        self.protector = Protector(env.config, storage.journal, replicas, access, statuses)
 
 
 class Administration:
-    """The components that write ``gitquorum/access``: rights, names, outposts and the list of
-    nodes."""
+    """The components that write ``gitquorum/access``: rights, names, outposts and nodes."""
 
     def __init__(
         self,
@@ -657,28 +721,61 @@ class Administration:
         access = placement.access
         reads = git.reads
         writes = git.writes
-        self.writer = writer = ListWriter(env, storage, cluster, access, reads, writes, git.pushes)
+
+        self.writer = writer = ListWriter(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            access=access,
+            reads=reads,
+            writes=writes,
+            pushes=git.pushes,
+        )
         issuers = [issuer.name for issuer in config.issuers]
         hooks = placement.hooks.exchange
         levels = storage.journal.levels
-        self.edits = AccessEdits(access, reads, writes, writer, issuers, hooks, levels, base.tasks)
+        self.edits = AccessEdits(
+            access=access,
+            reads=reads,
+            writes=writes,
+            writer=writer,
+            issuers=issuers,
+            hooks=hooks,
+            levels=levels,
+            tasks=base.tasks,
+        )
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(
-            env, cluster, access, reads, writes, self.edits, writer, git.quotas
+            env=env,
+            cluster=cluster,
+            access=access,
+            reads=reads,
+            writes=writes,
+            edits=self.edits,
+            writer=writer,
+            quotas=git.quotas,
         )
-        distributor = replication.distributor
-        relays = replication.relays
+
         self.carrier = Carrier(
-            env, storage.store, activity.files, replicas, distributor, relays, writes, git.pushes
+            env=env,
+            store=storage.store,
+            files=activity.files,
+            replicas=replicas,
+            distributor=replication.distributor,
+            relays=replication.relays,
+            writes=writes,
+            pushes=git.pushes,
         )
         for_outposts = ReconcilerServices(
             replicas, access, reads, self.carrier, git.protector, self.names.transitions
         )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
+
         self.hook_upkeep = HookUpkeep(
             config.me, env.clock, cluster.peers, storage.journal.levels, access, writer
         )
+
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
         self.probe = probe or (
@@ -700,7 +797,14 @@ class Housekeeping:
             env, storage, cluster, replicas, replication.distributor
         )
         self.packing = PackScheduler(
-            env, storage, cluster, report, replicas, replacing, git.writes.limiter, base.tasks
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            report=report,
+            replicas=replicas,
+            replacing=replacing,
+            pushes=git.writes.limiter,
+            tasks=base.tasks,
         )
 
 
@@ -714,8 +818,7 @@ def _client_service(
     admin: Administration,
     housekeeping: Housekeeping,
 ) -> Service:
-    """Builds the services that only the API calls, and lists them with those of the lower
-    layers."""
+    """Builds the services that only the API calls, and lists them with those of lower layers."""
     env, storage, cluster, activity = base.parts
     journal = storage.journal
     disk = base.disk
@@ -737,14 +840,14 @@ def _client_service(
         access=access,
         last_uses=placement.last_uses,
         routing=NodeRouting(
-            env,
-            storage.fence,
-            cluster,
-            transfers,
-            replicas,
-            writes.limiter,
-            disk,
-            health.degradation,
+            env=env,
+            fence=storage.fence,
+            cluster=cluster,
+            transfers=transfers,
+            replicas=replicas,
+            writes=writes.limiter,
+            disk=disk,
+            degradation=health.degradation,
         ),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
@@ -757,9 +860,23 @@ def _client_service(
         inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
         pushes=ClientPushes(
-            journal, cluster.catalog, access, git.protector, git.pushes, reads, writes
+            journal=journal,
+            catalog=cluster.catalog,
+            access=access,
+            protector=git.protector,
+            pushes=git.pushes,
+            reads=reads,
+            writes=writes,
         ),
-        outcomes=Outcomes(env, journal, cluster, replicas, records, access, reads.limiter),
+        outcomes=Outcomes(
+            env=env,
+            journal=journal,
+            cluster=cluster,
+            replicas=replicas,
+            records=records,
+            access=access,
+            limiter=reads.limiter,
+        ),
         quotas=quotas,
         files=git.lfs,
         bucket=git.bucket,
@@ -772,45 +889,85 @@ def _client_service(
             env, cluster.catalog, journal.levels, access, writer, names.transitions
         ),
         forks=Forks(
-            env,
-            storage,
-            cluster.catalog,
-            replicas,
-            distributor,
-            reads,
-            writes,
-            access,
-            names,
-            quotas,
+            env=env,
+            storage=storage,
+            catalog=cluster.catalog,
+            replicas=replicas,
+            distributor=distributor,
+            reads=reads,
+            writes=writes,
+            access=access,
+            names=names,
+            quotas=quotas,
         ),
-        sweeps=Sweeps(env, storage, cluster.peers, reads, writes, contents, housekeeping.replacing),
-        snapshots=NodeSnapshots(env, storage, cluster, transfers, replicas, reads, writes),
+        sweeps=Sweeps(
+            env=env,
+            storage=storage,
+            peers=cluster.peers,
+            reads=reads,
+            writes=writes,
+            contents=contents,
+            replacing=housekeeping.replacing,
+        ),
+        snapshots=NodeSnapshots(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=transfers,
+            replicas=replicas,
+            reads=reads,
+            writes=writes,
+        ),
         edits=edits,
         departures=Departures(
-            env.config, journal, cluster, access, edits, writer, git.directory, locks, admin.cleanup
+            config=env.config,
+            journal=journal,
+            cluster=cluster,
+            access=access,
+            edits=edits,
+            writer=writer,
+            directory=git.directory,
+            locks=locks,
+            cleanup=admin.cleanup,
         ),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
         overview=NodeOverview(
-            env, journal, cluster, activity, replicas, records, disk, housekeeping.usage
+            env=env,
+            journal=journal,
+            cluster=cluster,
+            activity=activity,
+            replicas=replicas,
+            records=records,
+            disk=disk,
+            usage=housekeeping.usage,
         ),
         nodes=NodeService(
-            env,
-            storage,
-            cluster,
-            transfers,
-            writer,
-            admin.node_list,
-            disk,
-            health.readiness,
-            admin.probe,
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=transfers,
+            writer=writer,
+            keeper=admin.node_list,
+            disk=disk,
+            readiness=health.readiness,
+            probe=admin.probe,
         ),
         upgrade=replication.membership.upgrade,
         outposts=OutpostService(
             env.entropy, cluster, access, writer, names.transitions, admin.outposts
         ),
         recovery=RecoveryService(
-            env, storage, cluster, transfers, replicas, access, reads, writes, writer, admin.carrier
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=transfers,
+            replicas=replicas,
+            access=access,
+            reads=reads,
+            writes=writes,
+            writer=writer,
+            carrier=admin.carrier,
         ),
     )
 
@@ -826,59 +983,51 @@ def _peer_service(
     host_keys: HostKeys | None,
 ) -> PeerService:
     env, storage, cluster, activity = base.parts
-    config = env.config
-    disk = base.disk
-    files = activity.files
-    anti_entropy = repairs.anti_entropy
     replicas = replication.replicas
     membership = replication.membership
-    distributor = replication.distributor
-    access = placement.access
-    degradation = health.degradation
-    journal = storage.journal
-    transfers = activity.transfers
-    readiness = health.readiness
-    packing = housekeeping.packing
+    heartbeats = PeerHeartbeats(
+        journal=storage.journal,
+        cluster=cluster,
+        transfers=activity.transfers,
+        disk=base.disk,
+        replicas=replicas,
+        membership=membership,
+        anti_entropy=repairs.anti_entropy,
+        access=placement.access,
+        readiness=health.readiness,
+        degradation=health.degradation,
+        host_keys=host_keys,
+    )
+    history = PeerHistory(
+        config=env.config,
+        storage=storage,
+        cluster=cluster,
+        replicas=replicas,
+        records=replication.records,
+        anti_entropy=repairs.anti_entropy,
+        last_uses=placement.last_uses,
+        tasks=base.tasks,
+    )
+    transfers = PeerTransfers(
+        config=env.config,
+        storage=storage,
+        nodes=cluster.nodes,
+        files=activity.files,
+        disk=base.disk,
+        replicas=replicas,
+        distributor=replication.distributor,
+        relays=replication.relays,
+        packing=housekeeping.packing,
+    )
     return PeerService(
-        storage.fence,
-        PeerHeartbeats(
-            journal,
-            cluster,
-            transfers,
-            disk,
-            replicas,
-            membership,
-            anti_entropy,
-            access,
-            readiness,
-            degradation,
-            host_keys,
-        ),
-        PeerHistory(
-            config,
-            storage,
-            cluster,
-            replicas,
-            replication.records,
-            anti_entropy,
-            placement.last_uses,
-            base.tasks,
-        ),
-        PeerTransfers(
-            config,
-            storage,
-            cluster.nodes,
-            files,
-            disk,
-            replicas,
-            distributor,
-            replication.relays,
-            packing,
-        ),
-        placement.copies,
-        DelegatedWrites(env, storage, files, replicas, disk, base.tasks),
-        git.directory,
-        RejoinSource(storage, cluster, replicas),
-        membership.vouchers,
-        placement.hooks,
+        fence=storage.fence,
+        heartbeats=heartbeats,
+        history=history,
+        transfers=transfers,
+        copies=placement.copies,
+        delegated=DelegatedWrites(env, storage, activity.files, replicas, base.disk, base.tasks),
+        directory=git.directory,
+        rejoins=RejoinSource(storage, cluster, replicas),
+        vouchers=membership.vouchers,
+        hooks=placement.hooks,
     )

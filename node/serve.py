@@ -157,12 +157,9 @@ async def _serve(config: Config) -> None:
     keys = _Keys(config)
 
     def open_(lost: str) -> SqliteJournal:
-        members = (
-            None
-            if config.existing_cluster or load_nodes(config.data_dir, config.private_key)
-            else config.voters
-        )
-        # Otherwise one of the entries is merely stale.
+        has_cluster = config.existing_cluster or load_nodes(config.data_dir, config.private_key)
+        members = None if has_cluster else config.voters
+        # In an existing cluster, a shared URL means only that one of the entries is stale.
         if members and len(set(config.urls.values())) < len(config.members):
             raise NodeError("two members share a URL")
         return SqliteJournal.open(
@@ -188,12 +185,10 @@ class _Keys:
     """The node's keys. They are read once, and outlast a lost journal."""
 
     def __init__(self, config: Config) -> None:
-        if (
-            config.tls_certificate
-            and config.tls_key
-            and repair_pair(config.tls_certificate, config.tls_key)
-        ):
-            log.warning("certificate repaired", key=str(config.tls_key))
+        if config.tls_certificate and config.tls_key:
+            repaired = repair_pair(config.tls_certificate, config.tls_key)
+            if repaired:
+                log.warning("certificate repaired", key=str(config.tls_key))
         self.signer = _keyring(config)
         self.certificate = ServerCertificate.of(config)
         self.hook_keys = (
@@ -214,6 +209,7 @@ async def _live(
     nodes, identity = await recall(config, journal.epochs, *folders, clock.wall_ms())
     budget = RetryBudget(clock)
     network = _Network(config, keys, journal, nodes, epochs, budget)
+
     adapters = Adapters(
         clock=clock,
         entropy=SystemEntropy(),
@@ -237,10 +233,10 @@ async def _live(
         show_voucher=network.http_peers.show_voucher,
         probe=partial(_probe, config, keys.signer, epochs),
     )
+
     runtime = Runtime(config, adapters, grace_s=GRACE_HEARTBEATS * config.heartbeat_s)
-    runtime.cluster.peers.pod_addresses.announce(
-        own_addresses(config.urls[config.me], await asyncio.to_thread(_hosts))
-    )
+    hosts = await asyncio.to_thread(_hosts)
+    runtime.cluster.peers.pod_addresses.announce(own_addresses(config.urls[config.me], hosts))
     front = _FrontEnd(config, runtime, network, store)
 
     async def follow() -> SqliteJournal:
@@ -252,19 +248,18 @@ async def _live(
         return following
 
     task = asyncio.create_task(follow(), name="follow")
-    told = True
+    told_to_stop = True
     try:
-        told = await _run(
-            runtime, front, _metrics(config, runtime, partial(front.readings, journal, store))
-        )
+        metrics = _metrics(config, runtime, partial(front.readings, journal, store))
+        told_to_stop = await _run(runtime, front, metrics)
     finally:
         await front.close()
         if not front.cut.is_set():
             task.cancel()
         (following,) = await asyncio.gather(task, return_exceptions=True)
-        if told and isinstance(following, SqliteJournal):
+        if told_to_stop and isinstance(following, SqliteJournal):
             await following.close()
-    return following if isinstance(following, SqliteJournal) and not told else None
+    return following if isinstance(following, SqliteJournal) and not told_to_stop else None
 
 
 class _Network:
@@ -296,6 +291,7 @@ class _Network:
         )
         nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
         self._over_http = DirectTransport(codec, self.http_peers)
+
         self.direct: Direct = self.http_peers
         self.transport: Transport = self._over_http
         self.fallback: Transport | None = None
@@ -310,12 +306,11 @@ class _Network:
                 queue_type=config.queue_type,
                 tls=broker_context(config.amqp_ca),
             )
+
         self.isolation = isolation = Isolation() if config.drills or config.drill_token else None
         if isolation is not None:
-            self.transport, self.direct = (
-                GatedTransport(self.transport, isolation),
-                GatedPeers(self.direct, isolation),
-            )
+            self.transport = GatedTransport(self.transport, isolation)
+            self.direct = GatedPeers(self.direct, isolation)
             self.fallback = self.fallback and GatedTransport(self.fallback, isolation)
 
     def endpoint(self, respondent: Respondent) -> DirectEndpoint:
@@ -433,9 +428,8 @@ async def _metrics(config: Config, runtime: Runtime, adapters: Source) -> AsyncI
         yield
         return
     with closing(Scrapes(config, (runtime.readings, adapters), runtime.nodes)) as scrapes:
-        async with MetricsPort(scrapes.text, runtime.readiness.passes_probe).open(
-            config.metrics_host, config.metrics_port
-        ):
+        port = MetricsPort(scrapes.text, runtime.readiness.passes_probe)
+        async with port.open(config.metrics_host, config.metrics_port):
             yield
 
 
@@ -457,13 +451,11 @@ async def _probe(
 ) -> Pong:
     """Implements ``Probe``.
     It uses its own keys and connection, so that a wrong address does not affect other traffic."""
-    signer = Keyring(
-        config.me, own.private, {config.me: [public_text(own.private)], node: record.public_keys}
-    )
+    public_keys = {config.me: (public_text(own.private),), node: record.public_keys}
+    signer = Keyring(config.me, own.private, public_keys)
     mutual = None if config.mutual_tls == "off" else PeerTls(signer.private, signer.public_keys)
-    peers = HttpPeers(
-        Codec(config.signed_cluster, config.me, signer, epochs), {node: record.url}, mutual=mutual
-    )
+    codec = Codec(config.signed_cluster, config.me, signer, epochs)
+    peers = HttpPeers(codec, {node: record.url}, mutual=mutual)
     try:
         return cast(Pong, await peers.request(node, Ping(), timeout_s=PROBE_S))
     finally:

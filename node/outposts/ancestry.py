@@ -39,11 +39,9 @@ class Verdicts:
         while True:
             try:
                 verdict = compare(values, self.contains)
-                return (
-                    None
-                    if verdict is Verdict.FOLLOW and ends.holds(values, self.contains)
-                    else verdict
-                )
+                if verdict is Verdict.FOLLOW and ends.holds(values, self.contains):
+                    return None
+                return verdict
             except _NotCached as missing:
                 await self._carrier.write_out(ends.home, ends.outpost)
                 reader = self._store.reader

@@ -39,10 +39,12 @@ class Authors:
         if not self._access.state.lists.is_live(self._home.key):
             self.refusals |= dict.fromkeys(moves, "the repository is in the trash")
             return
+
         admitted: dict[Admission, list[RefName]] = {}
         for ref, move in moves.items():
             for admission in move.admissions:
                 admitted.setdefault(admission, []).append(ref)
+
         for admission, refs in admitted.items():
             decision = await self._decide(admission)
             if decision.answer is Ruling.UNKNOWN:
@@ -58,9 +60,8 @@ class Authors:
         credential = await self._credentials.of(admission)
         decision = await self._access.decide(credential, Right.WRITE, self._home.key)
         if decision.answer is Ruling.UNIDENTIFIED and not credential.flaw:
-            return await self._access.decide(
-                await self._credentials.of(admission), Right.WRITE, self._home.key
-            )
+            credential = await self._credentials.of(admission)
+            return await self._access.decide(credential, Right.WRITE, self._home.key)
         return decision
 
     async def check(
@@ -76,6 +77,7 @@ class Authors:
             if each not in self._allowed
             and (each.deletes or not each.ref.startswith(NODE_PREFIXES))
         ]
+
         for who, refs in self._moved_by.items():
             own = [each for each in moves if each.ref in refs]
             batches = [
@@ -93,6 +95,7 @@ class Authors:
                     batches += ([each] for each in batch if each.ref in verdict.refusals)
                 else:
                     refusals |= verdict.refusals
+
         self.refusals |= refusals
         self._allowed.update(each for each in moves if each.ref not in refusals)
         return ProtectionVerdict(refusals, None, head)

@@ -81,10 +81,10 @@ class _CarryingPusher(Pusher):
         verdict = await self._check(updates, quarantine, revalidation)
         files = self._source.files
         if files and not verdict.refusals:
-            named = set((await quarantine.pointers()).values())
-            await self._carrier.upload(
-                [files[name].file for name in named if name in files], self._target
-            )
+            pointers = await quarantine.pointers()
+            named = set(pointers.values())
+            available = [files[name].file for name in named if name in files]
+            await self._carrier.upload(available, self._target)
             # If the source has all files, the pointers are still checked: a file may be dropped
             # before the push commits (L4).
             self.may_lack_files = not all(name in files for name in named)
@@ -127,9 +127,8 @@ class Carrier:
         tips, known = await asyncio.to_thread(_lacking, push, source, target)
         if tips and source.pack_bytes > repack.PIECE_BYTES:
             known |= await self._send_pieces(source, target, tips, known)
-        return await self._run(
-            push, self._pack(push, source, target, tips, known), source, target, actor, check
-        )
+        pack = self._pack(push, source, target, tips, known)
+        return await self._run(push, pack, source, target, actor, check)
 
     async def _send_pieces(
         self, source: Register, target: Register, tips: set[Oid], known: set[Oid]
@@ -148,7 +147,9 @@ class Carrier:
             if piece.commit is None:
                 break
             pack = self._pack(no_refs, source, target, {piece.commit}, known | held)
-            outcome = await self._run(no_refs, pack, source, target, SYSTEM, None, piece.commit)
+            outcome = await self._run(
+                no_refs, pack, source, target, actor=SYSTEM, check=None, stores=piece.commit
+            )
             _require(outcome)
             log.info(
                 "backlog piece sent", repository=target.repository, bytes_before=piece.left_bytes
@@ -156,9 +157,8 @@ class Carrier:
             held.add(piece.commit)
             # This node validates the next piece against its own copy of the target.
             if outcome.position:
-                await (await self._replicas.get(target.repository)).wait_applied(
-                    outcome.position.version, HEAL_S
-                )
+                replica = await self._replicas.get(target.repository)
+                await replica.wait_applied(outcome.position.version, HEAL_S)
         return held
 
     async def _run(
@@ -178,36 +178,30 @@ class Carrier:
             request = PushRequest(
                 name, commands, pack, atomic=True, stores=stores, source_bytes=size
             )
-            return await self._pushes.run(
-                request, _CarryingPusher(self, source, target, actor, check)
-            )
+            pusher = _CarryingPusher(self, source, target, actor, check)
+            return await self._pushes.run(request, pusher)
 
     async def _pack(
         self, push: Push, source: Register, target: Register, tips: set[Oid], known: set[Oid]
     ) -> AsyncGenerator[bytes, None]:
         if not tips:
-            yield (
-                packed([push.receipt.content], push.receipt.object_format)[0]
-                if push.receipt
-                else EMPTY_PACK
-            )
+            if push.receipt:
+                yield packed([push.receipt.content], push.receipt.object_format)[0]
+            else:
+                yield EMPTY_PACK
             return
+
         await self.write_out(source, target)
         pack = self._store.reader.pack_between(source.name, target.name, tips, known)
-        async with (
-            aclosing(pack),
-            aclosing(
-                with_blob(pack, push.receipt.content, source.object_format)
-                if push.receipt
-                else pack
-            ) as pieces,
-        ):
+        pieces = pack
+        if push.receipt:
+            pieces = with_blob(pack, push.receipt.content, source.object_format)
+        async with aclosing(pack), aclosing(pieces):
             async for piece in pieces:
                 yield piece
 
     async def write_out(self, *registers: Register) -> None:
-        """Waits until the registers' objects are on disk, because git is about to read them
-        (F2)."""
+        """Waits until the registers' objects are on disk, where git is about to read them (F2)."""
         for register in registers:
             replica = await self._replicas.get(register.repository)
             if not await replica.write_out(register.position.version, HEAL_S, patient=True):
@@ -221,12 +215,12 @@ class Carrier:
             return
         await self.write_out(source)
         own = (await self._replicas.get(target.repository)).packs
-        problem = await own.stage(
-            await own.link(packs, source.repository), (), source=source.repository
-        )
-        problem = problem or await self._distributor.on_peers(
-            target, packs, lambda _: None, parent=source.repository
-        )
+        linked = await own.link(packs, source.repository)
+        problem = await own.stage(linked, (), source=source.repository)
+        if not problem:
+            problem = await self._distributor.on_peers(
+                target, packs, lambda _: None, parent=source.repository
+            )
         if problem:
             raise ReadUnavailable(problem)
         await self.change(
@@ -240,24 +234,22 @@ class Carrier:
         for first in range(0, len(lacking), FILES_PER_CHANGE):
             batch = tuple(lacking[first : first + FILES_PER_CHANGE])
             for at in range(0, len(batch), FILES_AT_ONCE):
-                staging = (
-                    self._stage(file, target)
-                    for file in batch[at : at + FILES_AT_ONCE]
-                    if not file.upload
-                )
-                for error in filter(None, await asyncio.gather(*staging, return_exceptions=True)):
+                together = batch[at : at + FILES_AT_ONCE]
+                staging = (self._stage(file, target) for file in together if not file.upload)
+                results = await asyncio.gather(*staging, return_exceptions=True)
+                for error in filter(None, results):
                     raise error
             await self.change(ChangeKind.UPLOAD, target, lfs=LfsUpdate(adds=batch))
 
     async def _stage(self, file: LargeFile, target: Register) -> None:
-        if target.voters.others(self._env.config.me) or await self._store.files.lacking(
-            [file], durably=True
-        ):
+        other_voters = target.voters.others(self._env.config.me)
+        if other_voters or await self._store.files.lacking([file], durably=True):
             async with aclosing(as_bytes(self._files.read(file, 0))) as pieces:
                 await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
     async def create(self, name: RepositoryName, object_format: ObjectFormat | None) -> None:
-        _require(await self._writes.make(name, SYSTEM, always, object_format))
+        outcome = await self._writes.make(name, SYSTEM, always, object_format)
+        _require(outcome)
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:
         """Commits a change that updates no refs, with this node as its author."""
@@ -270,13 +262,11 @@ class Carrier:
             **parts,
         )
         alone = INLINE_TOTAL_BYTES_MAX + 1 if request.packs else 0
-        _require(
-            await self._writes.submit(
-                WriteRequest(
-                    kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version
-                )
-            )
+        write = WriteRequest(
+            kind, name, request, always, inline_bytes=alone, after=target.deleted_at_version
         )
+        outcome = await self._writes.submit(write)
+        _require(outcome)
 
 
 def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], set[Oid]]:
@@ -286,7 +276,9 @@ def _lacking(push: Push, source: Register, target: Register) -> tuple[set[Oid], 
         return set(), set()
     known = {ref.oid for ref in target.refs.values()}
     tips = {update.new for update in push.updates if not update.deletes} - known
-    return tips - {push.receipt.oid} if push.receipt else tips, known
+    if push.receipt:
+        tips = tips - {push.receipt.oid}
+    return tips, known
 
 
 def _require(outcome: Outcome) -> None:
@@ -305,7 +297,8 @@ async def with_blob(
     async for piece in pack:
         held += piece
         if not counted and len(held) >= _HEADER_BYTES:
-            held = held[:8] + (int.from_bytes(held[8:12]) + 1).to_bytes(4) + held[12:]
+            object_count = int.from_bytes(held[8:12]) + 1
+            held = held[:8] + object_count.to_bytes(4) + held[12:]
             counted = True
         if counted and len(held) > trailer_bytes:
             piece = held[:-trailer_bytes]

@@ -66,15 +66,18 @@ class Credentials:
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         state = self._access.state
-        # The tokens of other repositories are ignored.
-        holder = (
-            state.lists.subject(self._home) if "/" in recorded else state.present_owner(recorded)
-        )
+        if "/" in recorded:
+            # The tokens of other repositories are ignored.
+            holder = state.lists.subject(self._home)
+        else:
+            holder = state.present_owner(recorded)
+
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
             async for before, after, at in changes:
                 credential = credential or held(before, label)
-                if credential and (present := _present(state, holder, credential)):
+                present = _present(state, holder, credential) if credential else ""
+                if present:
                     return Credential(actor=f"{holder}/{present}")
                 if is_untouched(credential.label if credential else label, before, after):
                     if keeps_part(before, after):
@@ -97,14 +100,11 @@ class Credentials:
         Tracks the record across renames."""
         register = (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
         since = admission.access_version or await self._version_at(register, admission.at_ms)
-        while since < (last := register.position.version):
+        last = register.position.version
+        while since < last:
+            limit = min(PAGE_MAX, last - since)
             entries = await history_page(
-                self._config,
-                self._journal,
-                self._peers,
-                register,
-                since,
-                min(PAGE_MAX, last - since),
+                self._config, self._journal, self._peers, register, since, limit
             )
             since += len(entries)
             for request in (request for entry in entries for request in entry.change.requests):
@@ -116,18 +116,15 @@ class Credentials:
                 try:
                     before = await self._read(register, tag, update.old, old)
                     after = await self._read(register, tag, moved.new, new)
-                    if isinstance(after, Removed) and (
-                        record := _update_of(request, after.renamed_to)
-                    ):
-                        moved, after = (
-                            record,
-                            await self._read(register, record.ref, record.new, new),
-                        )
+                    if isinstance(after, Removed):
+                        record = _update_of(request, after.renamed_to)
+                        if record:
+                            moved = record
+                            after = await self._read(register, record.ref, record.new, new)
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
-                yield _RecordChange(
-                    before, after, datetime.fromtimestamp(request.at_ms / 1000, UTC)
-                )
+                at = datetime.fromtimestamp(request.at_ms / 1000, UTC)
+                yield _RecordChange(before, after, at)
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
@@ -140,9 +137,10 @@ class Credentials:
             (entry, *_) = await history_page(
                 self._config, self._journal, self._peers, register, middle - 1, 1
             )
-            low, high = (
-                (middle, high) if entry.change.requests[0].at_ms <= at_ms else (low, middle - 1)
-            )
+            if entry.change.requests[0].at_ms <= at_ms:
+                low = middle
+            else:
+                high = middle - 1
         return low
 
     async def _read(
@@ -152,13 +150,13 @@ class Credentials:
         if oid == ZERO_OID:
             return None
         wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
-        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted)
+        replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+        blobs = await replica.read_blobs(register, wanted)
         return with_entries(decode(name_of(tag), blobs.get(oid, b"")), touched, blobs)
 
 
 def _present(access: AccessState, holder: str, credential: Held) -> str:
-    """Returns the label that the credential has now, or an empty string if the holder no longer has
-    the credential."""
+    """Returns the credential's present label, or an empty string if the holder no longer has it."""
     if isinstance(credential.value, Token):
         token = access.token(credential.value.sha256)
         return token.name if token and token.holder == holder else ""
@@ -178,6 +176,6 @@ def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
     request (N4)."""
     folder = tag_of("owner/name").removesuffix("owner/name")
     others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
-    return (
-        others[0] if update.deletes and update.ref.startswith(folder) and len(others) == 1 else None
-    )
+    if update.deletes and update.ref.startswith(folder) and len(others) == 1:
+        return others[0]
+    return None

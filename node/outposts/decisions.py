@@ -47,8 +47,7 @@ class Verdict(Enum):
     SEND = "send"
     """The home repository adopts the outpost's value."""
     CONFLICT = "conflict"
-    """The ref has moved both at the outpost and in the home repository, so the conflict policy
-    applies."""
+    """The ref has moved both at the outpost and at home, so the conflict policy applies."""
 
 
 class Values(NamedTuple):
@@ -121,9 +120,8 @@ class Receipt:
 
     @classmethod
     def parse(cls, content: bytes, object_format: ObjectFormat) -> "Receipt":
-        (number, job, files_version), *lines = (
-            line.split(" ") for line in content.decode().split("\n")
-        )
+        header, *lines = (line.split(" ") for line in content.decode().split("\n"))
+        number, job, files_version = header
         processed = tuple(
             Processed(RefName(ref), Oid(oid), int(at_ms)) for ref, oid, at_ms in lines
         )
@@ -164,19 +162,17 @@ class Ends:
     def recorded(self) -> bool:
         """Whether the home repository's receipt has been copied to the outpost.
         Until then, common values are stale (H8)."""
-        return oid_of(self.home.refs, self.receipt_ref) in (
-            ZERO_OID,
-            oid_of(self.outpost.refs, self.receipt_ref),
-        )
+        at_home = oid_of(self.home.refs, self.receipt_ref)
+        at_outpost = oid_of(self.outpost.refs, self.receipt_ref)
+        return at_home in (ZERO_OID, at_outpost)
 
     def claimed_by(self, job: str) -> bool:
         return self.receipt.job == job
 
     def claim(self, job: str) -> Push:
         """Returns a push that writes a new receipt for ``job`` to the home repository."""
-        return self._with_receipt(
-            (), Receipt(self.receipt.number + 1, job, self.receipt.files_version)
-        )
+        receipt = Receipt(self.receipt.number + 1, job, self.receipt.files_version)
+        return self._with_receipt((), receipt)
 
     def record(self) -> Push:
         """Returns a push that copies home's receipt to the outpost. It does not touch branches,
@@ -188,7 +184,8 @@ class Ends:
             RefUpdate(common_ref(ref), self.values(ref).common, oid)
             for ref, oid, _ in self.receipt.processed
         )
-        return Push((*updates, RefUpdate(name, oid_of(refs, name), self.receipt.oid)), self.receipt)
+        copy_receipt = RefUpdate(name, oid_of(refs, name), self.receipt.oid)
+        return Push((*updates, copy_receipt), self.receipt)
 
     def send(
         self,
@@ -203,10 +200,9 @@ class Ends:
         home (H6)."""
         draft = Draft(self.home.refs, self.home.head)
         updates: list[RefUpdate] = []
-        # Deletions first.
-        for values in sorted(
-            map(self.values, pushed_ms), key=lambda each: each.outpost != ZERO_OID
-        ):
+        moved = map(self.values, pushed_ms)
+        deletions_first = sorted(moved, key=lambda each: each.outpost != ZERO_OID)
+        for values in deletions_first:
             ref = values.ref
             verdict = compare(values, contains)
             later = (
@@ -216,28 +212,25 @@ class Ends:
             )
             # Check home's old value, so no push at home is lost (H1).
             move = RefUpdate(ref, values.home, values.outpost)
-            wins = (
-                (verdict is Verdict.SEND or later)
-                and ref not in refused
-                and not draft.refuses(move)
-            )
+            has_priority = verdict is Verdict.SEND or later
+            wins = has_priority and ref not in refused and not draft.refuses(move)
             if wins:
                 draft.apply(move)
                 updates.append(move)
             if later or not wins:  # store the losing value in the same push (H3)
                 updates += self._keep(draft, ref, values.home if wins else values.outpost)
+
         processed = tuple(
             Processed(ref, self.values(ref).outpost, at_ms) for ref, at_ms in pushed_ms.items()
         )
-        return self._with_receipt(
-            updates,
-            Receipt(
-                self.receipt.number + 1, self.receipt.job, self.outpost.position.version, processed
-            ),
-        )
+        files_version = self.outpost.position.version
+        receipt = Receipt(self.receipt.number + 1, self.receipt.job, files_version, processed)
+        return self._with_receipt(updates, receipt)
 
     def _keep(self, draft: Draft, ref: RefName, loser: Oid) -> list[RefUpdate]:
-        for name in conflict_refs(self.region, ref, loser) if loser != ZERO_OID else ():
+        if loser == ZERO_OID:
+            return []
+        for name in conflict_refs(self.region, ref, loser):
             if oid_of(self.home.refs, name) == loser:
                 break
             update = RefUpdate(name, ZERO_OID, loser)
@@ -258,21 +251,19 @@ class Ends:
         A blocked ref waits until the blocking ref is sent."""
         draft = Draft(self.outpost.refs, self.outpost.head)
         updates: list[RefUpdate] = []
-        # Deletions first.
-        for values in sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID):
-            if (
-                values.equal
-                or compare(values, contains) is not Verdict.FOLLOW
-                or self.holds(values, contains)
-            ):
+        deletions_first = sorted(map(self.values, refs), key=lambda each: each.home != ZERO_OID)
+        for values in deletions_first:
+            if values.equal or compare(values, contains) is not Verdict.FOLLOW:
+                continue
+            if self.holds(values, contains):
                 continue
             # Check the old value, so no outpost push is lost (H2).
             move = RefUpdate(values.ref, values.outpost, values.home)
             if not draft.refuses(move):
                 draft.apply(move)
-                updates += _moving(
-                    (move, RefUpdate(common_ref(values.ref), values.common, values.home))
-                )
+                move_common = RefUpdate(common_ref(values.ref), values.common, values.home)
+                updates += _moving((move, move_common))
+
         receipt = oid_of(self.outpost.refs, self.receipt_ref)
         fence = [] if receipt == ZERO_OID else [RefUpdate(self.receipt_ref, receipt, receipt)]
         return Push((*updates, *fence)) if updates else None
@@ -281,13 +272,13 @@ class Ends:
         """Whether the outpost must keep its ref value, until someone merges the value at home or
         deletes the conflict ref."""
         _, home, outpost, _ = values
-        if (
-            self.policy != "manual"
-            or home == outpost
-            or not is_kept(self.home.refs, self.region, values.ref, outpost)
-        ):
+        if self.policy != "manual" or home == outpost:
             return False
-        return not (values.has_ancestry and (contains(home, outpost) or contains(outpost, home)))
+        if not is_kept(self.home.refs, self.region, values.ref, outpost):
+            return False
+        if not values.has_ancestry:
+            return True
+        return not (contains(home, outpost) or contains(outpost, home))
 
 
 def _moving(updates: Iterable[RefUpdate]) -> list[RefUpdate]:

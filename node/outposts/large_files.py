@@ -27,19 +27,21 @@ class FileSync:
         self._journal = journal
         self._peers = peers
         self._carrier = carrier
-        self._followed = self._sent = 0, 0
+        self._followed = (0, 0)
+        self._sent = (0, 0)
 
     async def to_outpost(self, home: Register, outpost: Register) -> None:
-        if self._followed != (sums := (home.files.sum, outpost.files.sum)):
-            await self._carrier.upload(
-                [each.file for each in await _lacking(home, outpost, 0)], outpost
-            )
+        sums = (home.files.sum, outpost.files.sum)
+        if self._followed != sums:
+            lacking = await _lacking(home, outpost, since=0)
+            await self._carrier.upload([each.file for each in lacking], outpost)
             self._followed = sums
 
     async def to_home(self, outpost: Register, home: Register, since: int) -> bool:
         """Copies files uploaded after version ``since`` to the home repository.
         Returns whether there were any such files."""
-        if self._sent == (sums := (home.files.sum, outpost.files.sum)):
+        sums = (home.files.sum, outpost.files.sum)
+        if self._sent == sums:
             return False
         lacking = await _lacking(outpost, home, since)
         files = [each.file for each in lacking if await self._is_from_client(outpost, each)]
@@ -48,22 +50,13 @@ class FileSync:
         return bool(files)
 
     async def _is_from_client(self, outpost: Register, listed: ListedFile) -> bool:
-        async with aclosing(
-            requests_of(
-                self._config,
-                self._journal,
-                self._peers,
-                outpost,
-                listed.version,
-                listed.version - 1,
-            )
-        ) as requests:
-            return any(
-                [
-                    each.actor != SYSTEM and each.lfs and listed.file in each.lfs.adds
-                    async for each in requests
-                ]
-            )
+        version = listed.version
+        requests = requests_of(
+            self._config, self._journal, self._peers, outpost, last=version, since=version - 1
+        )
+        async with aclosing(requests):
+            from_clients = [request async for request in requests if request.actor != SYSTEM]
+        return any(request.lfs and listed.file in request.lfs.adds for request in from_clients)
 
 
 async def _lacking(source: Register, target: Register, since: int) -> list[ListedFile]:

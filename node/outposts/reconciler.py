@@ -95,12 +95,10 @@ class Reconciler:
         self._job = env.entropy.txn_id()
         self._receipt = Receipt()
         """The last receipt that was read or written."""
-        self._unsent = DifferingRefs(1)
-        self._unequal = DifferingRefs(2)
+        self._unsent = DifferingRefs(tables=1)
+        self._unequal = DifferingRefs(tables=2)
         self._moves = Moves(env.config, storage.journal, cluster.peers)
-        self._credentials = Credentials(
-            env.config, storage.journal, cluster.peers, parts.replicas, parts.access, self._home.key
-        )
+        self._credentials = self._credentials_for_home()
         self._files = FileSync(env.config, storage.journal, cluster.peers, parts.carrier)
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
@@ -113,6 +111,16 @@ class Reconciler:
         self._sending = False
         """Whether a round is sending to home.
         If this flag is still set between rounds, the last round failed while sending."""
+
+    def _credentials_for_home(self) -> Credentials:
+        return Credentials(
+            self._env.config,
+            self._storage.journal,
+            self._cluster.peers,
+            self._parts.replicas,
+            self._parts.access,
+            self._home.key,
+        )
 
     @property
     def refusal(self) -> PackRefused | None:
@@ -135,15 +143,10 @@ class Reconciler:
             return False
         home_id = self._cluster.catalog.lists.home_id(self._name.key)
         if home_id != self._home.key:  # home was recovered
-            self._home, self._job = RepositoryName.parse(home_id), self._env.entropy.txn_id()
-            self._credentials = Credentials(
-                self._env.config,
-                self._storage.journal,
-                self._cluster.peers,
-                self._parts.replicas,
-                self._parts.access,
-                self._home.key,
-            )
+            self._home = RepositoryName.parse(home_id)
+            self._job = self._env.entropy.txn_id()
+            self._credentials = self._credentials_for_home()
+
         outpost = await self._open(settings)
         moves = await self._survey(outpost)
         self._require_home()
@@ -151,14 +154,14 @@ class Reconciler:
         ends = await self._ends(settings, outpost, home)
         # Salvage the pushes that home lost when it was recovered (H12).
         if home_was_recovered(outpost, home):
-            await Salvage(
-                self._storage.store, self._carrier, settings.region, outpost, home
-            ).keep_forgotten()
+            salvage = Salvage(self._storage.store, self._carrier, settings.region, outpost, home)
+            await salvage.keep_forgotten()
             await self._claim(ends)
             return True
         if not ends.recorded:
             await self._write(ends.record(), home, outpost)
             return True
+
         self._sending = send
         uploaded = send and await self._files.to_home(outpost, home, ends.receipt.files_version)
         if not ends.claimed_by(self._job):
@@ -166,19 +169,26 @@ class Reconciler:
                 await self._claim(ends)
                 self._sending = False
                 return True
-        elif send and (page := await self._to_send(ends, moves)):
-            ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
-        elif uploaded:
-            await self._write(ends.send({}, {}, (), self._verdicts.contains), outpost, home)
-            self._sending = False
-            return True
+        else:
+            page = await self._to_send(ends, moves) if send else []
+            if page:
+                ends = await self._send(ends, settings, {ref: moves[ref] for ref in page})
+            elif uploaded:
+                only_receipt = ends.send({}, {}, (), self._verdicts.contains)
+                await self._write(only_receipt, outpost, home)
+                self._sending = False
+                return True
         self._sending = False
+
         if settings.state != "removing":
             await self._files.to_outpost(home, ends.outpost)
         if not (ends.recorded and await self._follow(ends, settings)):
             return True
         outpost = await self._local(self._name)
-        return bool(await self._survey(outpost)) or not send or await self._advance(settings, home)
+        unsent = await self._survey(outpost)
+        if unsent or not send:
+            return True
+        return await self._advance(settings, home)
 
     # ------------------------------------------------------------ reading
 
@@ -195,9 +205,8 @@ class Reconciler:
             await self._carrier.create(self._name, home.chosen_format)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         if settings.state == "removing" and not outpost.labeled:
-            label = Label(
-                self._cluster.catalog.version, Event("erased", self._name.key, self._name.key).text
-            )
+            event = Event("erased", self._name.key, self._name.key)
+            label = Label(self._cluster.catalog.version, event.text)
             await self._carrier.change(ChangeKind.LABEL, outpost, label=label)
             outpost = await reads.read(self._name, Consistency.LINEARIZABLE)
         return outpost
@@ -208,14 +217,13 @@ class Reconciler:
         refs = outpost.refs
         own = self._cluster.outposts.own
         key = self._name.key
-        moves = await self._moves.of(
-            outpost, await self._unsent.update(lambda ref: is_unsent(refs, ref), refs)
-        )
+        unsent = await self._unsent.update(lambda ref: is_unsent(refs, ref), refs)
+        moves = await self._moves.of(outpost, unsent)
         self._refused = {ref: error for ref, error in self._refused.items() if ref in moves}
         settings = self._cluster.catalog.lists.outpost(key)
-        conflicts = (
-            refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0) if settings else 0
-        )
+        conflicts = 0
+        if settings:
+            conflicts = refs.folders.get(RefName(CONFLICTS_PREFIX + settings.region), 0)
         oldest_ms = min((move.first_ms for move in moves.values()), default=0)
         own[key] = replace(
             own.get(key, OutpostReport(key)),
@@ -229,7 +237,8 @@ class Reconciler:
         """Fails fast if the home repository has no reachable majority, because waiting would delay
         other outposts."""
         voters = self._cluster.catalog.wanted(self._home.key)
-        if 2 * len(self._cluster.peers.heartbeats.unanswering.intersection(voters)) >= len(voters):
+        unanswering = self._cluster.peers.heartbeats.unanswering.intersection(voters)
+        if 2 * len(unanswering) >= len(voters):
             raise CutOff(Reason.HOME_UNREACHABLE.sentence())
 
     async def _local(self, name: RepositoryName, outcome: Outcome | None = None) -> Register:
@@ -250,7 +259,8 @@ class Reconciler:
         return Ends(settings.region, settings.policy, outpost, home, self._receipt)
 
     async def _receipts(self, home: Register, oids: Collection[Oid]) -> Mapping[Oid, Receipt]:
-        blobs = await (await self._parts.replicas.get(home.repository)).read_blobs(home, oids)
+        replica = await self._parts.replicas.get(home.repository)
+        blobs = await replica.read_blobs(home, oids)
         return {oid: Receipt.parse(blob, home.object_format) for oid, blob in blobs.items()}
 
     # ------------------------------------------------------------ to home
@@ -266,9 +276,8 @@ class Reconciler:
         """Returns the next page of refs to send, oldest push first.
         All refs of a page were moved by the same accounts."""
         groups: dict[tuple[str, ...], list[RefName]] = {}
-        for ref in sorted(
-            moves.keys() - self._refused.keys() or moves, key=lambda ref: moves[ref].first_ms
-        ):
+        not_refused = moves.keys() - self._refused.keys()
+        for ref in sorted(not_refused or moves, key=lambda ref: moves[ref].first_ms):
             groups.setdefault(moves[ref].actors, []).append(ref)
         if self._failed >= groups.keys():
             self._failed.clear()
@@ -281,26 +290,31 @@ class Reconciler:
         return []
 
     async def _send(self, ends: Ends, settings: Outpost, moves: Mapping[RefName, Move]) -> Ends:
-        """Sends these ref moves to the home repository, and returns the resulting state of both
-        repositories."""
+        """Sends these ref moves home, and returns the resulting state of both repositories."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
         authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
         if not self._parts.access.open:
             await self._parts.access.refresh()
         await authors.admit(moves)
+
         pushed_ms = {ref: move.last_ms for ref, move in moves.items()}
         home_ms = await self._home_times(ends, moves)
-        refused = -1
-        while refused != (refused := len(authors.refusals)):
+        # The push is repeated until its checks refuse no further ref.
+        while True:
+            refused = len(authors.refusals)
             push = ends.send(pushed_ms, home_ms, authors.refusals, self._verdicts.contains)
             actor = SYSTEM if refused == len(moves) else actors[0]
             try:
                 outcome = await self._write(push, ends.outpost, ends.home, actor, authors)
             except PackRefused as error:
-                self._refused |= dict.fromkeys(moves if len(moves) == 1 else (), error)
+                if len(moves) == 1:
+                    self._refused |= dict.fromkeys(moves, error)
                 raise
+            if len(authors.refusals) == refused:
+                break
         self._failed.discard(actors)
+
         # The home repository has changed since it was read.
         if outcome.kind is not OutcomeKind.COMMITTED:
             return ends
@@ -312,6 +326,7 @@ class Reconciler:
                     ref=update.ref,
                     reason=_reason(authors, update),
                 )
+
         ends = await self._ends(settings, ends.outpost, await self._local(self._home, outcome))
         if not ends.claimed_by(self._job):
             raise ReadUnavailable("another node is reconciling this outpost")
@@ -350,7 +365,9 @@ class Reconciler:
 
         def rank(ref: RefName) -> int:
             exists = ref in ends.home.refs
-            return (-1 if exists else 2) if ref.startswith(INCOMPLETE_PREFIXES) else exists
+            if ref.startswith(INCOMPLETE_PREFIXES):
+                return -1 if exists else 2
+            return 1 if exists else 0
 
         unequal = await self._unequal.update(
             lambda ref: not ends.values(ref).equal, ends.home.refs, ends.outpost.refs
@@ -380,7 +397,8 @@ class Reconciler:
                 moved.update(
                     subject_of(ref) for ref, _ in outcome.rejections if not is_receipt(ref)
                 )
-                tries += outcome.kind is not OutcomeKind.COMMITTED
+                if outcome.kind is not OutcomeKind.COMMITTED:
+                    tries += 1
             elif ends.outpost.head != ends.home.head and ends.home.head in ends.outpost.refs:
                 await self._carrier.change(ChangeKind.UPDATE, ends.outpost, head=ends.home.head)
             else:
@@ -402,32 +420,32 @@ class Reconciler:
     ) -> Outcome:
         """Performs a push.
         Raises on failure, unless the push was rejected for a moved ref or a missing permission."""
+        check = authors.check if authors else None
+        job = self._job
         # A new ID forces a new claim after an unknown outcome (H5).
-        job, self._job = self._job, self._env.entropy.txn_id()
+        self._job = self._env.entropy.txn_id()
         try:
-            outcome = await self._carrier.push(
-                push, source, target, actor, authors.check if authors else None
-            )
+            outcome = await self._carrier.push(push, source, target, actor, check)
         except NodeError as error:  # nothing was written
             self._job = job
             if isinstance(error, PackRefused):
-                self._page = max(1, min(self._page, len(_subjects(push))) // 2)
+                refused_size = min(self._page, len(_subjects(push)))
+                self._page = max(1, refused_size // 2)
             raise
+
         if outcome.settled:
             self._job = job
         if outcome.kind is OutcomeKind.COMMITTED:
-            self._receipt, self._page = push.receipt or self._receipt, min(PAGE, 2 * self._page)
+            self._receipt = push.receipt or self._receipt
+            self._page = min(PAGE, 2 * self._page)
             return outcome
+
         # Only the coordinator sets ``outcome.reason``. The checks that run before it give only a
         # reason for each ref.
-        unexplained = [
-            each for each in outcome.rejections if not (authors and each[0] in authors.refusals)
-        ]
-        if (
-            outcome.kind is not OutcomeKind.REJECTED
-            or not outcome.rejections
-            or (unexplained and not outcome.reason)
-        ):
+        forbidden = authors.refusals if authors else {}
+        unexplained = [(ref, reason) for ref, reason in outcome.rejections if ref not in forbidden]
+        rejects_refs = outcome.kind is OutcomeKind.REJECTED and outcome.rejections
+        if not rejects_refs or (unexplained and not outcome.reason):
             raise ReadUnavailable(outcome.reason or ": ".join(unexplained[0]))
         return outcome
 
@@ -438,8 +456,11 @@ class Reconciler:
         key = self._name.key
         if settings.state == "active":
             return False
-        if settings.state == "removing" and (receipt := home.refs.get(name := receipt_ref(key))):
-            await self._write(Push((RefUpdate(name, receipt.oid, ZERO_OID),)), home, home)
+        if settings.state == "removing":
+            name = receipt_ref(key)
+            if receipt := home.refs.get(name):
+                deletion = RefUpdate(name, receipt.oid, ZERO_OID)
+                await self._write(Push((deletion,)), home, home)
 
         def edit(access: AccessState) -> Tags:
             now = access.lists.outpost(key)
@@ -447,12 +468,10 @@ class Reconciler:
             if now is None or listing is None or now.state != settings.state:
                 return {}
             if now.state == "starting":
-                return outposts.changed(
-                    access.lists, self._home.key, msgspec.structs.replace(now, state="active")
-                )
-            return outposts.erased(
-                access, self._home.key, now, transitions.step("erased", listing, SYSTEM)
-            )
+                active = msgspec.structs.replace(now, state="active")
+                return outposts.changed(access.lists, self._home.key, active)
+            step = transitions.step("erased", listing, SYSTEM)
+            return outposts.erased(access, self._home.key, now, step)
 
         await transitions.change(SYSTEM, edit)
         await transitions.finish(key)
@@ -467,9 +486,8 @@ def _subjects(push: Push) -> set[RefName]:
 
 
 def _reason(authors: Authors, update: RefUpdate) -> str:
-    return authors.refusals.get(
-        conflict_of(update.ref)[1] or update.ref, "it was changed both at home and at the outpost"
-    )
+    ref = conflict_of(update.ref)[1] or update.ref
+    return authors.refusals.get(ref, "it was changed both at home and at the outpost")
 
 
 class DifferingRefs:

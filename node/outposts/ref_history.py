@@ -17,8 +17,9 @@ from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.outpost_refs import common_ref, is_receipt
 from node.protocol.model.register import Register
 
-PAGE_MIN, PAGE_MAX = 4, 128
+PAGE_MIN = 4
 """Page sizes start small, because most searches end within the last few changes."""
+PAGE_MAX = 128
 QUERY_TIMEOUT_S = 10.0
 
 
@@ -61,21 +62,24 @@ class Moves:
     async def of(self, outpost: Register, refs: Collection[RefName]) -> Mapping[RefName, Move]:
         """Returns the pushes that moved each ref away from its common value.
         Refs still at their common value are omitted."""
-        wanted = {
-            ref: found.oid if (found := outpost.refs.get(common_ref(ref))) else ZERO_OID
-            for ref in refs
-        }
+        wanted: dict[RefName, Oid] = {}
+        for ref in refs:
+            common = outpost.refs.get(common_ref(ref))
+            wanted[ref] = common.oid if common else ZERO_OID
+
         moves: dict[RefName, Move] = {}
         await self._search(outpost, outpost.position.version, self._version, wanted, moves)
-        for ref in [
-            ref for ref in wanted if ref in self._known and self._known[ref].common == wanted[ref]
-        ]:
-            del wanted[ref]
-            moves[ref] = _joined(moves.get(ref), self._known[ref])
+        for ref in list(wanted):
+            known = self._known.get(ref)
+            if known is not None and known.common == wanted[ref]:
+                del wanted[ref]
+                moves[ref] = _joined(moves.get(ref), known)
         await self._search(outpost, self._version, 0, wanted, moves)
         if wanted:
             raise ReadUnavailable(f"cannot find the push that moved {min(wanted)} in the history")
-        self._known, self._version = moves, outpost.position.version
+
+        self._known = moves
+        self._version = outpost.position.version
         return moves
 
     async def _search(
@@ -88,19 +92,14 @@ class Moves:
     ) -> None:
         if not wanted:
             return
-        async with aclosing(
-            requests_of(self._config, self._journal, self._peers, outpost, last, since)
-        ) as requests:
+        requests = requests_of(self._config, self._journal, self._peers, outpost, last, since)
+        async with aclosing(requests):
             async for request in requests:
-                for update in request.updates if request.actor != SYSTEM else ():
+                if request.actor == SYSTEM:
+                    continue
+                for update in request.updates:
                     if (common := wanted.get(update.ref)) is not None:
-                        version = request.access_version or 0
-                        admission = Admission(
-                            request.actor, version, 0 if version else request.at_ms
-                        )
-                        step = Move(
-                            common, (request.actor,), request.at_ms, request.at_ms, (admission,)
-                        )
+                        step = _move_by(request, common)
                         moves[update.ref] = _joined(moves.get(update.ref), step)
                         if update.old == common:
                             del wanted[update.ref]
@@ -108,14 +107,19 @@ class Moves:
                     return
 
 
+def _move_by(request: Request, common: Oid) -> Move:
+    version = request.access_version or 0
+    admission = Admission(request.actor, version, at_ms=0 if version else request.at_ms)
+    return Move(common, (request.actor,), request.at_ms, request.at_ms, (admission,))
+
+
 def _joined(later: Move | None, earlier: Move) -> Move:
     if later is None:
         return earlier
     both = (*later.admissions, *earlier.admissions)
-    ends = {
-        *{each.actor: each for each in both}.values(),
-        *{each.actor: each for each in reversed(both)}.values(),
-    }
+    first_by_actor = {each.actor: each for each in both}
+    last_by_actor = {each.actor: each for each in reversed(both)}
+    ends = {*first_by_actor.values(), *last_by_actor.values()}
     return later._replace(
         actors=tuple(dict.fromkeys((*later.actors, *earlier.actors))),
         first_ms=earlier.first_ms,
@@ -126,28 +130,25 @@ def _joined(later: Move | None, earlier: Move) -> Move:
 async def last_pushes(
     config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
 ) -> Mapping[RefName, tuple[int, Oid | None]]:
-    """Returns when each ref last moved at home, along with the receipt if the move came from an
-    outpost."""
+    """Returns when each ref last moved at home, and the receipt if an outpost sent the move."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
     wanted = set(refs)
-    if wanted:
-        async with aclosing(
-            requests_of(
-                config, journal, peers, home, home.position.version, home.deleted_at_version
-            )
-        ) as requests:
-            async for request in requests:
-                moved = wanted.intersection(
-                    update.ref for update in request.updates if update.old != update.new
-                )
-                if moved:
-                    receipt = next(
-                        (update.new for update in request.updates if is_receipt(update.ref)), None
-                    )
-                    found |= dict.fromkeys(moved, (request.at_ms, receipt))
-                    wanted = wanted - moved
-                    if not wanted:
-                        break
+    if not wanted:
+        return found
+
+    last = home.position.version
+    requests = requests_of(config, journal, peers, home, last, since=home.deleted_at_version)
+    async with aclosing(requests):
+        async for request in requests:
+            changed = (update.ref for update in request.updates if update.old != update.new)
+            moved = wanted.intersection(changed)
+            if moved:
+                receipts = (update.new for update in request.updates if is_receipt(update.ref))
+                receipt = next(receipts, None)
+                found |= dict.fromkeys(moved, (request.at_ms, receipt))
+                wanted = wanted - moved
+                if not wanted:
+                    break
     return found
 
 
@@ -161,9 +162,8 @@ async def requests_of(
         first = max(since, last - size)
         entries = list[HistoryEntry]()
         while first + len(entries) < last:
-            entries += await history_page(
-                config, journal, peers, register, first + len(entries), last - first - len(entries)
-            )
+            reached = first + len(entries)
+            entries += await history_page(config, journal, peers, register, reached, last - reached)
         for entry in reversed(entries):
             for request in reversed(entry.change.requests):
                 yield request

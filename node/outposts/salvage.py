@@ -61,11 +61,10 @@ class Salvage:
         if not home_was_recovered(self._outpost, self._home):
             return 0
         refs = self._outpost.refs
-        return await self._keep(
-            await offloaded(
-                refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]
-            )
+        sent = await offloaded(
+            refs, lambda: [ref for ref in visible(refs) if not is_unsent(refs, ref)]
         )
+        return await self._keep(sent)
 
     async def _keep(self, refs: Sequence[RefName]) -> int:
         outpost = self._outpost

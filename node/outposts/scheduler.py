@@ -59,8 +59,7 @@ class Scheduler:
         """Maps each failed outpost to the time of its next retry and its current backoff limit."""
         self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
-        """The journal's incarnation, and the sequence number up to which the journal has been
-        read."""
+        """The journal's incarnation, and the sequence number up to which it has been read."""
 
     def on_nodes_changed(self) -> None:
         self._relisted.set()
@@ -71,17 +70,13 @@ class Scheduler:
         # An on-disk list does not report which entries changed.
         if catalog.index is not self._index:
             self._index = catalog.index
-            keys += [
-                *self.outposts,
-                *(key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize)),
-            ]
+            keys += self.outposts
+            keys += [key for _, key in catalog.index.page(Kind.OUTPOSTS, "", sys.maxsize)]
+
         entries = catalog.lists.entries
         for key in keys:
-            if (
-                key in entries
-                and (listing := entries[key].listing)
-                and (listing.outposts or key in self.outposts)
-            ):
+            listing = entries[key].listing if key in entries else None
+            if listing and (listing.outposts or key in self.outposts):
                 self.outposts.pop(key, None)
                 self.outposts |= {each.id: each for each in listing.outposts}
                 outpost = self._cluster.catalog.lists.outpost(key)
@@ -91,7 +86,8 @@ class Scheduler:
 
     async def run(self) -> None:
         tasks = Tasks()
-        silent = None
+        peers = self._cluster.peers
+        silent_before = None
         try:
             while True:
                 if self._relisted.is_set():
@@ -100,12 +96,10 @@ class Scheduler:
                     await self._relisted.wait()
                     continue
                 self._cluster.outposts.check_cut_off()
-                if silent != (
-                    silent := (
-                        self._cluster.peers.silent,
-                        self._cluster.peers.heartbeats.unanswering,
-                    )
-                ):
+                silent = (peers.silent, peers.heartbeats.unanswering)
+                has_changed = silent != silent_before
+                silent_before = silent
+                if has_changed:
                     self._due |= dict.fromkeys(self._here)
                     self._pauses = dict.fromkeys(self._pauses, (0.0, RETRY.first_s))
                 await self._follow_journal()
@@ -130,7 +124,8 @@ class Scheduler:
         ]
         self._here = set(ids)
         self._due = dict.fromkeys(ids)
-        for key in {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}.difference(ids):
+        tracked = {*self._cluster.outposts.own, *self._reconcilers, *self._pauses}
+        for key in tracked.difference(ids):
             self._forget(key)
 
     def _forget(self, outpost: RepoId) -> None:
@@ -163,13 +158,7 @@ class Scheduler:
         Later pushes wait for the next tick, so that they are sent in batches."""
         done: set[RepoId] = set()
         while self._parts.replicas.open:
-            now = self._env.clock.now()
-            ready = (
-                key
-                for key in self._due
-                if key not in done and self._pauses.get(key, (0, 0))[0] <= now
-            )
-            outpost = next((key for key in ready if key not in self._running), None)
+            outpost = self._next_due(done)
             if outpost is None:
                 return
             del self._due[outpost]
@@ -177,14 +166,26 @@ class Scheduler:
             self._running.add(outpost)
             await self._attend(outpost)
 
+    def _next_due(self, done: Collection[RepoId]) -> RepoId | None:
+        now = self._env.clock.now()
+        for outpost in self._due:
+            if outpost in done or outpost in self._running:
+                continue
+            retry_at, _ = self._pauses.get(outpost, (0, 0))
+            if retry_at <= now:
+                return outpost
+        return None
+
     async def _attend(self, outpost: RepoId) -> None:
         try:
             if not await self._leads(outpost):
                 self._forget(outpost)
                 return
-            reconciler = self._reconcilers.pop(outpost, None) or Reconciler(
-                self._env, self._storage, self._cluster, self._parts, outpost
-            )
+            reconciler = self._reconcilers.pop(outpost, None)
+            if reconciler is None:
+                reconciler = Reconciler(
+                    self._env, self._storage, self._cluster, self._parts, outpost
+                )
             self._reconcilers[outpost] = reconciler
             unfinished = await reconciler.run()
             self._pauses.pop(outpost, None)
@@ -226,12 +227,12 @@ class Scheduler:
                 exc_info=not isinstance(error, NodeError),
             )
         again = not isinstance(error, CutOff)
-        pause_s = (
-            RETRY.after(self._pauses[outpost][1])
-            if again and outpost in self._pauses
-            else RETRY.first_s
-        )
-        self._pauses[outpost] = self._env.clock.now() + self._env.entropy.uniform(pause_s), pause_s
+        pause_s = RETRY.first_s
+        if again and outpost in self._pauses:
+            _, last_pause_s = self._pauses[outpost]
+            pause_s = RETRY.after(last_pause_s)
+        retry_at = self._env.clock.now() + self._env.entropy.uniform(pause_s)
+        self._pauses[outpost] = retry_at, pause_s
         self._report(outpost, error)
         if again:
             self._again(outpost)
@@ -246,14 +247,13 @@ class Scheduler:
         own = self._cluster.outposts.own
         problem = _problem(error) if error else ""
         before = own.pop(outpost, OutpostReport(outpost))
-        was_cut_off, is_cut_off = (
-            each is Reason.HOME_UNREACHABLE for each in (before.reason, reason_of(problem))
-        )
-        since_ms = (
-            before.failing_since_ms
-            if before.problem and was_cut_off == is_cut_off
-            else self._env.clock.wall_ms()
-        )
+        was_cut_off = before.reason is Reason.HOME_UNREACHABLE
+        is_cut_off = reason_of(problem) is Reason.HOME_UNREACHABLE
+        if before.problem and was_cut_off == is_cut_off:
+            since_ms = before.failing_since_ms
+        else:
+            since_ms = self._env.clock.wall_ms()
+
         code = (code_of(problem) or "") if problem else UNSET
         report = replace(
             before,
@@ -266,4 +266,5 @@ class Scheduler:
 
 
 def _problem(error: Exception) -> str:
-    return (error.sentence if isinstance(error, NodeError) else str(error)) or type(error).__name__
+    message = error.sentence if isinstance(error, NodeError) else str(error)
+    return message or type(error).__name__

@@ -36,8 +36,7 @@ class OutpostState:
     """The name of the outpost's home repository."""
     outpost: Outpost
     report: OutpostReport | None
-    """The outpost's latest report, or ``None`` if this node cannot reach any of the outpost's
-    voters."""
+    """The outpost's latest report, or ``None`` if this node cannot reach any of its voters."""
     oldest_s: float
     """The age of the oldest push that has not yet reached the home repository."""
     in_use: bool
@@ -88,9 +87,11 @@ class OutpostService:
                     f"the outpost in {region} is being removed; "
                     "try again when the removal has finished"
                 )
-            outpost = before or Outpost(
-                region, outposts.id_for(name.key, region, self._entropy.txn_id())
-            )
+
+            outpost = before
+            if not outpost:
+                new_id = outposts.id_for(name.key, region, self._entropy.txn_id())
+                outpost = Outpost(region, new_id)
             outpost = replace(
                 outpost, writes=writes or outpost.writes, policy=policy or outpost.policy
             )
@@ -98,9 +99,8 @@ class OutpostService:
                 return outposts.changed(access.lists, name.key, outpost)
             if outpost.id in access.lists.entries:
                 raise RecordRefused(f"the id {outpost.id} is in use; try again")
-            return outposts.added(
-                access.lists, name.key, outpost, Listing(catalog.place(outpost.id, region).nodes)
-            )
+            listing = Listing(catalog.place(outpost.id, region).nodes)
+            return outposts.added(access.lists, name.key, outpost, listing)
 
         actor = (await admit()).name
         await catalog.refresh()  # the region may be new, or the home may have moved
@@ -114,7 +114,8 @@ class OutpostService:
             )
         await self._writer.enable(actor)
         await catalog.confirm(name)
-        if not (await self._cluster.locator.find(name.key, fresh=True)).exists:
+        home = await self._cluster.locator.find(name.key, fresh=True)
+        if not home.exists:
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
         await self._transitions.change(actor, edit, admit)
 
@@ -124,11 +125,10 @@ class OutpostService:
         """Starts removing an outpost; its voters finish the removal (H11). With ``accept_loss``,
         the outpost is removed at once, and ``name`` may be the outpost's own ID. That ID works even
         if the home repository is in the trash."""
-        admit = partial(
-            self._access.require,
-            by,
-            *((Right.OPERATOR, CLUSTER) if accept_loss else (Right.ADMIN, name)),
-        )
+        if accept_loss:
+            admit = partial(self._access.require, by, Right.OPERATOR, CLUSTER)
+        else:
+            admit = partial(self._access.require, by, Right.ADMIN, name)
 
         def edit(access: AccessState) -> Tags:
             by_id = access.lists.outpost(name.key) if accept_loss else None
@@ -143,7 +143,8 @@ class OutpostService:
             await self._catalog.refresh()
         if not self._catalog.enabled:
             raise RecordRefused(f"{requested_name(name)} has no outposts")
-        await self._transitions.change((await admit()).name, edit, admit)
+        who = await admit()
+        await self._transitions.change(who.name, edit, admit)
 
     def of(self, repository: RepoId) -> Sequence[OutpostState]:
         """Returns a repository's outposts, using only this node's list and its peers' heartbeats.
@@ -154,19 +155,20 @@ class OutpostService:
     def page(self, after: str, limit: int) -> Sequence[OutpostState]:
         """Returns a page of the outposts of all repositories, ordered by outpost ID."""
         outposts = self._scheduler.outposts
-        return [
-            self._state(outposts[key])
-            for key in heapq.nsmallest(limit, (key for key in outposts if key > after))
-        ]
+        keys = heapq.nsmallest(limit, (key for key in outposts if key > after))
+        return [self._state(outposts[key]) for key in keys]
 
     def _state(self, outpost: Outpost) -> OutpostState:
         lists = self._catalog.lists
         report = self._cluster.outposts.report(outpost.id)
         now_ms = self._cluster.peers.clock.wall_ms()
-        times = (report.oldest_ms, report.failing_since_ms) if report else (0, 0)
-        oldest_s, failing_s = (max(0, now_ms - at_ms) / 1000 if at_ms else 0.0 for at_ms in times)
+
+        def age_s(at_ms: int) -> float:
+            return max(0, now_ms - at_ms) / 1000 if at_ms else 0.0
+
+        oldest_s = age_s(report.oldest_ms) if report else 0.0
+        failing_s = age_s(report.failing_since_ms) if report else 0.0
         home = lists.home_id(outpost.id)
-        in_use = outpost.region == self._cluster.nodes.region and self._cluster.outposts.in_use(
-            home, outpost
-        )
+        is_in_this_region = outpost.region == self._cluster.nodes.region
+        in_use = is_in_this_region and self._cluster.outposts.in_use(home, outpost)
         return OutpostState(lists.name_of(home), outpost, report, oldest_s, in_use, failing_s)

@@ -18,11 +18,12 @@ from node.replica.host import ReplicaHost
 from node.service.disk import Disk
 from node.service.slow_disk import SlowDisk
 
-NODE_BEHIND_S, REPLICA_BEHIND_S = 10.0, 1.0
-"""A node, or one of its replicas, is behind once it has lacked a committed change for this long."""
+NODE_BEHIND_S = 10.0
+"""A node is behind once it has lacked a committed change for this long."""
+REPLICA_BEHIND_S = 1.0
+"""A single replica is behind once it has lacked a committed change for this long."""
 CATCH_UP_WRITES = 4
-"""Catching up may take this many writes longer, so that equally slow nodes do not count as
-behind."""
+"""Catching up may take this many writes longer, so that equally slow nodes are not behind."""
 
 
 class Cause(Enum):
@@ -129,11 +130,9 @@ class Degradation:
         """Returns a sort key.
         A peer that reports no condition counts as healthy, and an unknown cause as the worst."""
         pong = self._peers.pongs.get(peer)
-        return (
-            _SEVERITY.get(pong.condition.cause, max(_SEVERITY.values()))
-            if pong and pong.condition
-            else 0
-        )
+        if not (pong and pong.condition):
+            return 0
+        return _SEVERITY.get(pong.condition.cause, max(_SEVERITY.values()))
 
     def better(self, cause: Cause, nodes: Iterable[NodeId]) -> list[NodeId]:
         """Returns those nodes that are alive and report a less severe cause, or none at all."""
@@ -153,6 +152,6 @@ class Degradation:
         others = self._peers.others.intersection(voters)
         if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:
             return False
-        return others.isdisjoint(self._peers.conditions) or (
-            cause is Cause.BUILDING_INDEX and bool(self.better(cause, others))
-        )
+        if others.isdisjoint(self._peers.conditions):
+            return True
+        return cause is Cause.BUILDING_INDEX and bool(self.better(cause, others))

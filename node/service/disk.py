@@ -1,12 +1,14 @@
 """The state of this node's disk: good, short of space, or failed. It determines what the node may
 promise and what it reports.
 
-failed   A write or fsync of the journal, or an fsync of a file that the journal refers to, returned an I/O error. The kernel
-         reports the error once and then marks the pages clean, so nothing written since the last good fsync can be trusted
-         until the node has restarted and replayed. Until then the node refuses promises, votes and writes. A vanished journal
-         is not such a failure: the node starts over by itself (``membership/membership.py``).
-short    Less than ``free_bytes_min`` is free. The node refuses pushes, and votes no on changes that need space. It still serves
-         reads, and fetches the other nodes' commits as long as they fit. This state ends by itself when space is freed.
+failed   A write or fsync of the journal, or an fsync of a file that the journal refers to, returned
+         an I/O error. The kernel reports the error once and then marks the pages clean, so nothing
+         written since the last good fsync can be trusted until the node has restarted and replayed.
+         Until then the node refuses promises, votes and writes. A vanished journal is not such a
+         failure: the node starts over by itself (``membership/membership.py``).
+short    Less than ``free_bytes_min`` is free. The node refuses pushes, and votes no on changes that
+         need space. It still serves reads, and fetches the other nodes' commits as long as they
+         fit. This state ends by itself when space is freed.
 """
 
 import asyncio
@@ -22,9 +24,10 @@ from node.protocol.model.ids import RepoId
 from node.protocol.model.reasons import Reason
 
 MIB = 1024**2
-WATCH_S, SHORT_WATCH_S = 5.0, 1.0
-"""Free space is checked every ``WATCH_S``, or every ``SHORT_WATCH_S`` while it is low.
-Each write also checks it."""
+WATCH_S = 5.0
+"""The interval between checks of the free space. Each write also checks it."""
+SHORT_WATCH_S = 1.0
+"""The interval between checks while the disk is short of space."""
 
 log = structlog.get_logger()
 
@@ -43,8 +46,7 @@ class Disk:
 
     @property
     def failed(self) -> str:
-        """Why nothing can be written until the node is restarted, or "" if the disk has not
-        failed."""
+        """Why nothing can be written until a restart, or "" if the disk has not failed."""
         failed = "" if self._journal.gone else self._journal.failed
         return f"disk failed: {failed}" if failed else ""
 
@@ -69,15 +71,12 @@ class Disk:
         """Return why a change of this kind is refused, or "". A nearly full disk still accepts
         labels, deletions (which free space), and changes of access rights (since locking a user out
         must always work)."""
-        return self.failed or (
-            ""
-            if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == ACCESS_REPOSITORY.key
-            else self.short
-        )
+        if kind in (ChangeKind.DELETE, ChangeKind.LABEL) or repository == ACCESS_REPOSITORY.key:
+            return self.failed
+        return self.failed or self.short
 
     async def watch(self) -> None:
-        """Log when the disk fails, when it runs low on space, and when it has enough space
-        again."""
+        """Log when the disk fails, runs low on space, or has enough space again."""
         told = False
         while not self.failed:
             short = self.short

@@ -118,12 +118,13 @@ class NodeRouting:
         request = current()
         forwarded = request is not None and request.via is not None
         listing = self._cluster.catalog.get(repository)
-        if (
-            (listing is None and (request is None or request.resolves_name))
-            or repository == ACCESS_REPOSITORY.key
-            or (listing and listing.state in ("erased", "abandoned"))
-        ):
+        if listing is None and (request is None or request.resolves_name):
             return True
+        if repository == ACCESS_REPOSITORY.key:
+            return True
+        if listing and listing.state in ("erased", "abandoned"):
+            return True
+
         if self._fence.unrestored(repository):
             self._fence.hasten(repository)
             return False
@@ -131,16 +132,20 @@ class NodeRouting:
             replica = await self._replicas.get(repository)
         except NodeError:
             return not forwarded
+
         if self.stopping and not (request and request.pinned) and self._has_live_peer(replica):
             return False
         if read and not replica.votes and self._cluster.catalog.keeps_read_replica(repository):
-            stuck = self._disk.problem and not self._cluster.peers.silent.issuperset(
-                replica.voters.nodes
-            )
-            return replica.has_copy and not (
-                replica.aside or stuck or repository in self._transfers.incoming
-            )
-        return replica.votes and not (forwarded and (replica.aside or self._overloaded(repository)))
+            peers = self._cluster.peers
+            stuck = self._disk.problem and not peers.silent.issuperset(replica.voters.nodes)
+            if not replica.has_copy or replica.aside or stuck:
+                return False
+            return repository not in self._transfers.incoming
+        if not replica.votes:
+            return False
+        if forwarded:
+            return not (replica.aside or self._overloaded(repository))
+        return True
 
     def _has_live_peer(self, replica: ReplicaHost) -> bool:
         return not self._cluster.peers.silent.issuperset(replica.voters.others(self._env.config.me))
@@ -191,12 +196,10 @@ class NodeRouting:
                 return False
             voters = replica.voters
             peers = self._cluster.peers
-            others = set(voters.others(self._env.config.me)) - (
-                peers.suspected if write else peers.silent - peers.late
-            )
-            if 1 + len(others) < (
-                self._cluster.nodes.quorum(repository, voters) if write else voters.majority
-            ):
+            unreachable = peers.suspected if write else peers.silent - peers.late
+            others = set(voters.others(self._env.config.me)) - unreachable
+            needed = self._cluster.nodes.quorum(repository, voters) if write else voters.majority
+            if 1 + len(others) < needed:
                 return True
             if 1 + len(others & self._heard_lately()) < voters.majority:
                 await self._cluster.majority.answers(voters, replica.status())
@@ -235,38 +238,37 @@ class NodeRouting:
         all nodes send a repository's writes to the same voter. Raises ``ReadUnavailable``."""
         locator = self._locator
         tried = set[NodeId]()
-        for node in () if write else self._nearby_read_replicas(repository)[:TRIES]:
-            tried.add(node)
-            yield node
-        if (
-            repository in locator.known
-            and (first := self._in_order(repository, write)[:1])
-            and first[0] not in tried
-        ):
-            tried.update(first)
-            yield first[0]
+        if not write:
+            for node in self._nearby_read_replicas(repository)[:TRIES]:
+                tried.add(node)
+                yield node
+
+        if repository in locator.known:
+            known = self._in_order(repository, write)
+            if known and known[0] not in tried:
+                tried.add(known[0])
+                yield known[0]
+
         for _ in range(2):  # the second round covers a handover that happened meanwhile
             await locator.find(repository)
-            for node in [node for node in self._in_order(repository, write) if node not in tried][
-                :TRIES
-            ]:
+            untried = [node for node in self._in_order(repository, write) if node not in tried]
+            for node in untried[:TRIES]:
                 tried.add(node)
                 yield node
 
     def _in_order(self, repository: RepoId, write: bool) -> list[NodeId]:
         voters = self._locator.known.get(repository)
-        live = (self._cluster.peers.others - self._cluster.peers.silent).intersection(
-            voters.nodes if voters else ()
-        )
-        return self._best_first(repository, live, write=write)
+        live = self._cluster.peers.others - self._cluster.peers.silent
+        live_voters = live.intersection(voters.nodes if voters else ())
+        return self._best_first(repository, live_voters, write=write)
 
     def _best_first(
         self, repository: RepoId, nodes: Iterable[NodeId], *, write: bool
     ) -> list[NodeId]:
         ranked = self._locator.ranked(repository, nodes)
-        return sorted(
-            ranked if write else sorted(ranked, key=self._distance), key=self._degradation.severity
-        )
+        if not write:
+            ranked = sorted(ranked, key=self._distance)
+        return sorted(ranked, key=self._degradation.severity)
 
     def _nearby_read_replicas(self, repository: RepoId) -> list[NodeId]:
         """Returns the live read replicas that are closer to this node than the repository's home
@@ -277,12 +279,11 @@ class NodeRouting:
         readers = live.intersection(catalog.read_replicas(repository))
         if not readers:
             return []
-        home = min(
-            map(self._distance, live.intersection(catalog.wanted(repository))),
-            default=(math.inf, True),
-        )
+        voters = live.intersection(catalog.wanted(repository))
+        home_distance = min(map(self._distance, voters), default=(math.inf, True))
         ranked = self._locator.ranked(repository, readers)
-        return sorted((node for node in ranked if self._distance(node) < home), key=self._distance)
+        closer = [node for node in ranked if self._distance(node) < home_distance]
+        return sorted(closer, key=self._distance)
 
     def _distance(self, node: NodeId) -> tuple[float, bool]:
         """Returns a sort key. Nodes in this region rank by zone, not latency: an unstable order
@@ -320,14 +321,12 @@ class NodeRouting:
         """Returns the signer and the transaction ID, or ``None`` for a forged, expired, reused or
         misdirected signature."""
         config = self._env.config
-        match _FORM.open(
-            signature, config.cluster, self._env.clock.wall_ms(), self._env.signer.verify
-        ):
-            case [[sender, config.me, txn, digest], _] if (
-                digest == sha256(content).hexdigest() and txn not in self._used
-            ):
-                self._used[txn] = None
-                return NodeId(sender), TxnId(txn)
+        now_ms = self._env.clock.wall_ms()
+        match _FORM.open(signature, config.cluster, now_ms, self._env.signer.verify):
+            case [[sender, config.me, txn, digest], _]:
+                if digest == sha256(content).hexdigest() and txn not in self._used:
+                    self._used[txn] = None
+                    return NodeId(sender), TxnId(txn)
         return None
 
 
@@ -373,11 +372,9 @@ class RoutedRequest:
             return None
         repository, read = next(iter(self.pinned), (ACCESS_REPOSITORY.key, True))
         stand_ins = self.routing.stand_ins(repository, read=read, waited_s=waited_s)
-        return (
-            Elsewhere(repository, read=read, stand_ins=stand_ins, unchecked=not self.pinned)
-            if stand_ins
-            else None
-        )
+        if not stand_ins:
+            return None
+        return Elsewhere(repository, read=read, stand_ins=stand_ins, unchecked=not self.pinned)
 
     def __enter__(self) -> Self:
         _current.set(self)
@@ -402,17 +399,16 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     client's rights: forwarding reveals that the repository exists. Does nothing outside a client
     request."""
     request = current()
-    if (
-        request is None
-        or (repository, False) in request.pinned
-        or (repository, read) in request.pinned
-    ):
+    if request is None:
+        return
+    if (repository, False) in request.pinned or (repository, read) in request.pinned:
         return
     if request.failure is not None:
         raise request.failure
     if not await request.routing.pin(repository, read=read):
         raise Elsewhere(repository, read=read)
     request.pinned.add((repository, read))
+
     if request.movable and not read:
         await request.routing.wait_while_stalled()
     elsewhere = request.to_stand_in()
@@ -439,12 +435,9 @@ def require_first(repository: RepoId) -> None:
     """Raises ``Elsewhere`` unless this node is the first live voter. For single-node jobs.
     Call ``require_local`` first."""
     request = current()
-    if (
-        request is not None
-        and request.via is None
-        and request.failure is None
-        and request.routing.defers(repository)
-    ):
+    if request is None or request.via is not None or request.failure is not None:
+        return
+    if request.routing.defers(repository):
         raise Elsewhere(repository)
 
 

@@ -24,20 +24,25 @@ from node.ports.system import Clock
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
 
-SLOW_S, SLOW_FACTOR = 0.5, 4
-"""A disk is slow if a write takes at least ``SLOW_S``, and ``SLOW_FACTOR`` times as long as on a
-peer."""
+SLOW_S = 0.5
+"""A disk is slow only if a write takes at least this long."""
+SLOW_FACTOR = 4
+"""A slow disk's write must also take this many times as long as on a peer."""
 RECOVERY_S = 3.0
-"""A slow disk has recovered once it has stayed below half of that limit for this long."""
+"""A slow disk has recovered once it has stayed below half of the resulting limit for this long."""
 WATCH_S = 0.1
-STALL_S, STALL_POLL_S, STALL_WAIT_S = 0.02, 0.01, 1.5
-"""A running sync may be the start of a stall once it is ``STALL_S`` old.
-A new write waits up to ``STALL_WAIT_S`` for it."""
-HURRY_S, HURRIED_PEERS = 2.0, 2
+STALL_S = 0.02
+"""A running sync may be the start of a stall once it is this old."""
+STALL_WAIT_S = 1.5
+"""How long a new write waits for such a sync."""
+STALL_POLL_S = 0.01
+HURRY_S = 2.0
 """For this long after a suspicion has arisen, the fastest peers get extra heartbeats."""
+HURRIED_PEERS = 2
 FRESH_S = 1.5
 """A measurement counts as new for this long after it began."""
-PAUSE_FACTOR, PAUSE_S_MAX = 4, 10.0
+PAUSE_S_MAX = 10.0
+PAUSE_FACTOR = 4
 """The pause after a measurement is a multiple of its duration, so that measurements rarely delay a
 vote."""
 
@@ -152,15 +157,12 @@ class SlowDisk:
         delays_s = {
             peer: condition.write_delay_s for peer, condition in self._peers.conditions.items()
         }
-        return sorted(
-            (peer for peer in delays_s if own_s >= factor * delays_s[peer]),
-            key=delays_s.__getitem__,
-        )
+        faster = [peer for peer, delay_s in delays_s.items() if own_s >= factor * delay_s]
+        return sorted(faster, key=delays_s.__getitem__)
 
     def _measure(self) -> None:
-        if (
-            self._measuring is None or self._measuring.done()
-        ) and self._clock.now() >= self._measure_at:
+        is_idle = self._measuring is None or self._measuring.done()
+        if is_idle and self._clock.now() >= self._measure_at:
             self._measuring = self._tasks.spawn(self._take_measurement())
 
     async def _take_measurement(self) -> None:
@@ -168,8 +170,7 @@ class SlowDisk:
         pause_s = PAUSE_S_MAX
         with suppress(StorageError):  # a full or failed disk is reported as such
             await self._journal.measure_write_delay()
-            self._measured_at, pause_s = (
-                began_at,
-                min(pause_s, PAUSE_FACTOR * (self._clock.now() - began_at)),
-            )
+            self._measured_at = began_at
+            took_s = self._clock.now() - began_at
+            pause_s = min(pause_s, PAUSE_FACTOR * took_s)
         self._measure_at = self._clock.now() + pause_s

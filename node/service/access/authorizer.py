@@ -85,9 +85,10 @@ PAUSE_S = 0.1
 FOLLOW_SHARE = 0.4
 """The node queries a majority again after this fraction of ``access_max_age_s``, in case it has
 missed a change. This leaves time to retry a failed query."""
-VOTER_SHARE, NON_VOTER_SHARE = 0.3, 0.6
-"""A large cluster uses these instead of ``FOLLOW_SHARE``.
-Non-voters wait longer, so they can reuse a voter's result (B6)."""
+VOTER_SHARE = 0.3
+"""The voters of a large cluster use this instead of ``FOLLOW_SHARE``."""
+NON_VOTER_SHARE = 0.6
+"""The other nodes of a large cluster wait longer, so they can reuse a voter's result (B6)."""
 
 NOW_S = 0.05
 
@@ -97,9 +98,11 @@ RECORDS_INLINE_MAX = 1000
 UNREADABLE_MAX = 1000
 """No more unreadable records than this are logged, and counted as alarms."""
 
-SHARED_MAX, SHARED_BYTES_MAX = 4096, 512
-"""Limits for the cache of small list entries.
+SHARED_MAX = 4096
+"""The size of the cache of small list entries.
 The cache saves git calls, because most new repositories have the same entry."""
+SHARED_BYTES_MAX = 512
+"""The size of the largest entry that is cached."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
 
@@ -211,7 +214,13 @@ class Access:
         now_s = self._issued_at_s(lfs_tickets.LIFETIME_S)
         repository = self._catalog.lists.home_id(repository)
         return lfs_tickets.issue(
-            credential, repository, right, config.cluster, config.me, now_s, self._env.signer.sign
+            by=credential,
+            repository=repository,
+            right=right,
+            cluster=config.cluster,
+            node=config.me,
+            now_s=now_s,
+            sign=self._env.signer.sign,
         )
 
     def signing_in(self, secret: str) -> Credential:
@@ -290,22 +299,19 @@ class Access:
                 return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
         if not catalog.enabled or name.key == ACCESS_REPOSITORY.key:
             return name
+
         known = catalog.lists.id_of(self.state.detour(name.key) or name.key)
-        allowed = (await self.decide(by, Right.FETCH, known)).answer is Ruling.ALLOWED
-        if (
-            allowed
-            and (holder := catalog.lists.holder(name.key))
-            and self._may_be_recovered(holder)
-        ):
+        decision = await self.decide(by, Right.FETCH, known)
+        allowed = decision.answer is Ruling.ALLOWED
+        holder = catalog.lists.holder(name.key) if allowed else None
+        if holder and self._may_be_recovered(holder):
             # No label announces a recovery; if the refresh fails, local reads use the old ID.
             await self._confirm()
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
         found = catalog.lists.resolve(name, self.state.detour(requested_name(name).key))
-        return (
-            found
-            if confirmed
-            else Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
-        )
+        if confirmed:
+            return found
+        return Resolved(found.owner, found.name, found.key, name, unconfirmed=True)
 
     def _may_be_recovered(self, repository: RepoId) -> bool:
         """Whether the repository may have been recovered: it has no majority, its lost voters were
@@ -502,7 +508,8 @@ class Access:
                     await asyncio.sleep(min(left_s, 10 * PAUSE_S))
 
     def _follow_share(self) -> float:
-        if not self._cluster.peers.heartbeats.large or (voters := self.voters) is None:
+        voters = self.voters if self._cluster.peers.heartbeats.large else None
+        if voters is None:
             return FOLLOW_SHARE
         return VOTER_SHARE if self._env.config.me in voters.nodes else NON_VOTER_SHARE
 
@@ -593,15 +600,17 @@ class Access:
         async with self._querying:  # waits for the previous query
             await asyncio.sleep(self._queried_at + PAUSE_S - clock.now())
             # Requests that arrive from now on need a later query.
-            self._next, self._queried_at = None, clock.now()
+            self._next = None
+            self._queried_at = clock.now()
             try:
                 await self._read_repair.wait_in_service(ACCESS_REPOSITORY.key)
                 replica = await self._replicas.get(ACCESS_REPOSITORY.key)
                 asked_at = clock.instant()
-                await self._apply(await self._reader.linearizable(replica))
+                register = await self._reader.linearizable(replica)
+                await self._apply(register)
             except NodeError as error:
                 self._failure = str(error)
-                self._failures = self._failures + 1
+                self._failures += 1
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))
                 return False
@@ -624,33 +633,32 @@ class Access:
             version = register.position.version
             follower = self._follower if refs.resident is not refs else None
             again = self._incomplete or (follower and (follower.damaged or not self._on_disk))
-            if version < self._version + (not again):
+            oldest_wanted = self._version if again else self._version + 1
+            if version < oldest_wanted:
                 return
+
             stored, changed = self._changes(register)
             wanted = {refs[ref].oid for ref in changed if ref in refs}
             blobs = {oid: self.shared[oid][1] for oid in wanted if oid in self.shared}
             if changed:
-                blobs |= await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(
-                    register, wanted - blobs.keys()
-                )
+                replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+                blobs |= await replica.read_blobs(register, wanted - blobs.keys())
             read = {ref: blobs.get(refs[ref].oid, b"") if ref in refs else None for ref in changed}
-            stored = await self._updated(stored, register, read) if read else stored
-            followed = (
-                await follower.follow(register, continuous=incarnation == self._loaded[0])
-                if follower
-                else None
-            )
+            if read:
+                stored = await self._updated(stored, register, read)
+            followed = None
+            if follower:
+                continuous = incarnation == self._loaded[0]
+                followed = await follower.follow(register, continuous=continuous)
+
             # There must be no await from here on, so that names and rights change together (N4).
             if followed:
-                stored = replace(
-                    followed.rights, lists=replace(stored.lists, entries=followed.entries)
-                )
+                lists = replace(stored.lists, entries=followed.entries)
+                stored = replace(followed.rights, lists=lists)
                 read = {**read, **followed.changed}
             if stored is not self.stored:
-                self.stored, self.state = (
-                    stored,
-                    AccessState(lists=stored.lists) if self.open else stored,
-                )
+                self.state = AccessState(lists=stored.lists) if self.open else stored
+                self.stored = stored
                 self.changed.set()
             self._unread = frozenset(
                 ref for ref in changed if ref in refs and refs[ref].oid not in blobs
@@ -665,6 +673,7 @@ class Access:
             self._catalog.advance(
                 stored.lists, version, listed, followed.index if followed else None
             )
+
             self._note_unreadable(read)
             if self._unread:
                 self._storage.damage_signs.add(

@@ -142,7 +142,13 @@ async def finish(
             login, claims = await _verify(issuers, issuer, attempt, str(tokens["id_token"]), now)
             access_token = str(tokens.get("access_token"))
             sources = ClaimSources(
-                session, issuers, issuer, claims, access_token, metadata.userinfo_endpoint, now
+                session=session,
+                issuers=issuers,
+                issuer=issuer,
+                id_token=claims,
+                access_token=access_token,
+                userinfo_endpoint=metadata.userinfo_endpoint,
+                now=now,
             )
             return login, {
                 **claims,

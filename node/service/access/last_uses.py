@@ -190,7 +190,8 @@ class LastUses:
     def _on_failure(self, error: StorageError) -> None:
         if not self._failing:
             log.warning("last uses not stored", reason=str(error))
-        self._failing, self._gap_at = True, self._peers.clock.now()
+        self._failing = True
+        self._gap_at = self._peers.clock.now()
 
     def _current_state(self) -> str:
         epoch = self._journal.epochs.epoch

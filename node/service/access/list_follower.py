@@ -44,16 +44,17 @@ from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, JournalDamaged, ListUnreadable, NodeError
 from node.ports.list_index import IndexFile, IndexFolder
 from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import Oid, Position, RefName
+from node.protocol.model.ids import Oid, Position, RefName, RepoId
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 
 SAVE_DELAY_S = 1.0
-QUIET_POLL_S, QUIET_WAIT_S = 0.02, 10.0
-"""A move to disk polls at this interval until ``gitquorum/access`` is idle.
-After the timeout, the move interrupts requests."""
+QUIET_POLL_S = 0.02
+"""A move to disk polls at this interval until ``gitquorum/access`` is idle."""
+QUIET_WAIT_S = 10.0
+"""After waiting this long, the move interrupts requests."""
 MOVE_PAUSE_S = 60.0
 """The pause after a move to disk has failed. The list stays in memory meanwhile."""
 CHANGES_MAX = 20_000
@@ -253,11 +254,14 @@ class ListFollower:
         clock = self._env.clock
         try:
             await self._build_once(register)
-            await (await self._replicas.get(ACCESS_REPOSITORY.key)).write_out()
+            replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+            await replica.write_out()
+
             until = clock.now() + QUIET_WAIT_S
-            while (
-                replica := await self._replicas.get(ACCESS_REPOSITORY.key)
-            ).is_in_use and clock.now() < until:  # noqa: ASYNC110
+            while True:
+                replica = await self._replicas.get(ACCESS_REPOSITORY.key)
+                if not replica.is_in_use or clock.now() >= until:
+                    break
                 await asyncio.sleep(QUIET_POLL_S)
             if replica.aside:  # the repair reloads the replica
                 self._move_at = clock.now() + QUIET_WAIT_S
@@ -282,7 +286,8 @@ class ListFollower:
         must be rebuilt."""
         if known.position == register.position:
             return {}
-        if continuous and (before := known.register) is not None:
+        before = known.register
+        if continuous and before is not None:
             try:
                 tags = [
                     tag for tag in register.refs.keys_changed_since(before.refs) if _is_indexed(tag)
@@ -296,12 +301,11 @@ class ListFollower:
                 # Fall back to the history, which does not need the damaged row (it may have been
                 # overwritten by now).
                 pass
+
+        if not known.position:
+            return None
         try:
-            return (
-                await self._moves_in_history(known.position, register.position)
-                if known.position
-                else None
-            )
+            return await self._moves_in_history(known.position, register.position)
         except (HistorySkipped, JournalDamaged):
             return None
 
@@ -323,20 +327,16 @@ class ListFollower:
                     or len(moves) + change.update_count > CHANGES_MAX
                 ):
                     return None
-                for update in (
-                    update
-                    for request in change.requests
-                    for update in request.updates
-                    if _is_indexed(update.ref)
-                ):
-                    old = (
-                        moves[update.ref][0]
-                        if update.ref in moves
-                        else update.old
-                        if update.old.strip("0")
-                        else None
-                    )
-                    moves[update.ref] = old, None if update.deletes else update.new
+                updates = (update for request in change.requests for update in request.updates)
+                for update in updates:
+                    if not _is_indexed(update.ref):
+                        continue
+                    if update.ref in moves:
+                        old, _ = moves[update.ref]
+                    else:
+                        old = update.old if update.old.strip("0") else None
+                    new = None if update.deletes else update.new
+                    moves[update.ref] = old, new
                 at = change.position
         return moves
 
@@ -344,34 +344,33 @@ class ListFollower:
         refs = register.refs
         unread = known.unread
         if unread is None:
-            unread = set(
-                map(RefName, AccessState(index=FrozenIndex(known.index)).names(Term.UNREADABLE))
-            )
-        moves = {
+            indexed = AccessState(index=FrozenIndex(known.index))
+            unread = set(map(RefName, indexed.names(Term.UNREADABLE)))
+        retried: Moves = {
             tag: (oid, oid) for tag in unread - moves.keys() if (oid := _oid(refs.get(tag)))
-        } | moves
-        held = {
-            oid: known.blob(oid) for oid in {oid for pair in moves.values() for oid in pair if oid}
         }
+        moves = retried | moves
+
+        oids = {oid for pair in moves.values() for oid in pair if oid}
+        held = {oid: known.blob(oid) for oid in oids}
         wanted = {
             (tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]
         }
         new, lost = await self._read(register, wanted)
         blobs = {**held, **new}
-        before, after = (
-            {tag: blobs[oid] if (oid := pair[side]) else None for tag, pair in moves.items()}
-            for side in (0, 1)
-        )
+
+        before = {tag: blobs[oid] if oid else None for tag, (oid, _) in moves.items()}
+        after = {tag: blobs[oid] if oid else None for tag, (_, oid) in moves.items()}
         terms = await _run(len(moves), _changes, before | dict.fromkeys(unread), after)
         # Such a tag had only this term, whatever its blob yields now.
         for term in map(unreadable_term, unread):
             if not terms.pop(term, False):
                 terms[term] = False
+
         known.unsaved |= {oid: blob for oid, blob in new.items() if blob != held[oid]}
-        known.version, known.unread = (
-            known.version.updated(terms),
-            {tag for tag in lost if after[tag] == b""},
-        )
+        still_unread = {tag for tag in lost if after[tag] == b""}
+        known.version = known.version.updated(terms)
+        known.unread = still_unread
         known.position = register.position
         known.register = register
         if self._saving is None or self._saving.done():
@@ -399,11 +398,9 @@ class ListFollower:
     async def _save(self) -> None:
         """Saves all pending changes.
         After a failure they stay in memory, and the next change triggers a retry."""
-        while (
-            (known := self._list) is not None
-            and known.position != known.file.position
-            and not known.damaged
-        ):
+        while (known := self._list) is not None:
+            if known.position == known.file.position or known.damaged:
+                return
             await asyncio.sleep(SAVE_DELAY_S)
             terms = known.index.unsaved.copy()
             blobs = known.unsaved.copy()
@@ -483,13 +480,17 @@ def _changes(
 ) -> Changes:
     """Returns the terms to add and remove when these tags change. Raises ``ListUnreadable``."""
     read = cache(_decoded)
-    sides = (before, after)
-    entries = (
-        {key: read(blob) for tag, blob in each.items() if blob is not None and (key := key_of(tag))}
-        for each in sides
-    )
-    rights = ({tag: blob for tag, blob in each.items() if is_access_tag(tag)} for each in sides)
-    return changes_between(*entries) | term_changes(*rights)
+
+    def entries(blobs: Mapping[RefName, bytes | None]) -> dict[RepoId, Entry]:
+        keyed = ((key_of(tag), blob) for tag, blob in blobs.items() if blob is not None)
+        return {key: read(blob) for key, blob in keyed if key}
+
+    def rights(blobs: Mapping[RefName, bytes | None]) -> dict[RefName, bytes | None]:
+        return {tag: blob for tag, blob in blobs.items() if is_access_tag(tag)}
+
+    of_entries = changes_between(entries(before), entries(after))
+    of_rights = term_changes(rights(before), rights(after))
+    return of_entries | of_rights
 
 
 def _decoded(blob: bytes) -> Entry:

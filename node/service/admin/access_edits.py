@@ -202,7 +202,9 @@ class AccessEdits:
             try:
                 return await attempt(present)
             except RepositoryAbsent:
-                if present == (present := [await self.present_name(by, name) for name in present]):
+                tried = present
+                present = [await self.present_name(by, name) for name in tried]
+                if present == tried:
                     raise
         raise Busy("other requests keep renaming the repository; try again")
 
@@ -247,7 +249,8 @@ class AccessEdits:
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
-            result.changes, result.basis = changes_of(access, changed), present_basis(access, now)
+            result.changes = changes_of(access, changed)
+            result.basis = present_basis(access, now)
             return changed
 
         names = [check_name(name) for name in patch] or [CLUSTER]
@@ -480,23 +483,21 @@ class AccessEdits:
         for _ in range(TRIES):
             await self._access.require_fresh()
             old = self._access.refs
-            changed = wished(self._access.state, who := self._judge_all(by, needed))
+            who = self._judge_all(by, needed)
+            changed = wished(self._access.state, who)
             if not changed:
                 return None
+
             lists = self._access.state.lists
-            named = (
-                *changed,
-                *(
-                    each
-                    for each in new_patterns(self._access.state, changed)
-                    if not each.endswith("*")
-                ),
-            )
+            patterns = new_patterns(self._access.state, changed)
+            exact_patterns = [each for each in patterns if not each.endswith("*")]
+            named = (*changed, *exact_patterns)
             guards = {tag: blob for name in named for tag, blob in touched(lists, name).items()}
             guards |= authority(self._access.state, changed, who.holder)
             # The check has read other records, so serialize such edits (S3).
             if adds_unique(self._access.state, changed):
                 guards[KEYS_TAG] = secrets.token_hex().encode()
+
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):
                     raise RecordRefused(
@@ -508,22 +509,21 @@ class AccessEdits:
                     self._hooks.check_all_able()
                 if "/" not in name or record is None:
                     continue
-                if (lists.complete and not lists.holder(name)) or not await self.exists(
-                    lists.resolve(RepositoryName.parse(name))
-                ):
+                is_unlisted = lists.complete and not lists.holder(name)
+                if is_unlisted or not await self.exists(lists.resolve(RepositoryName.parse(name))):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     # A deleted repository's grants no longer count.
                     self._judge(by, check_name(name.partition("/")[0]))
             if dry_run:
                 return None
+
             outcome = await self._write(by, needed, changed, old, guards)
             if outcome.kind is not OutcomeKind.REJECTED:
-                for removed in (
-                    name for name, record in changed.items() if isinstance(record, Removed)
-                ):
-                    for subscriber in self._on_removal:
-                        subscriber(removed)
+                for name, record in changed.items():
+                    if isinstance(record, Removed):
+                        for subscriber in self._on_removal:
+                            subscriber(name)
                 return outcome
         raise Busy("other requests keep changing the same access records; try again")
 

@@ -125,7 +125,15 @@ class HookService:
             names = [
                 _present(access, each) if owned and each not in absent else each for each in repos
             ]
-            hook = new_hook(access, record, url, names, _maker(who), now.earliest_ms, format_)
+            hook = new_hook(
+                access=access,
+                name=record,
+                url=url,
+                repos=names,
+                by=_maker(who),
+                now_ms=now.earliest_ms,
+                format_=format_,
+            )
             if owned:
                 past = tuple(
                     Deleted(each, version, now.best_ms)
@@ -218,7 +226,8 @@ class HookService:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
         except msgspec.ValidationError as error:
             raise RecordRefused(str(error)) from error
-        if ("url" in fields or secret) and (obstacle := delivery.unlisted(changed)):
+        obstacle = delivery.unlisted(changed) if "url" in fields or secret else ""
+        if obstacle:
             raise RecordRefused(
                 f"{obstacle}: ask an operator to list it in node.toml on every node"
             )
@@ -259,16 +268,17 @@ class HookService:
         It contacts no peer."""
         access = self._access.state
         states = HookStates()
-        busy = islice(
-            (backlog.name for backlog in self._sender.backlogs if backlog.waiting), limit + 1
-        )
-        names = dict.fromkeys((*busy, *islice(access.names(Term.KIND, "hook"), limit + 1)))
-        hooks: list[Named] = [
-            (name, hook) for name in names if (hook := access.hook(name)) and not hook.ended
-        ]
-        progress = HookReports(
-            self._sender, [self._sender.status([id_of(*each) for each in hooks])] if hooks else ()
-        )
+        busy = (backlog.name for backlog in self._sender.backlogs if backlog.waiting)
+        names = list(islice(busy, limit + 1))
+        names += islice(access.names(Term.KIND, "hook"), limit + 1)
+        hooks: list[Named] = []
+        for name in dict.fromkeys(names):
+            hook = access.hook(name)
+            if hook and not hook.ended:
+                hooks.append((name, hook))
+
+        ids = [id_of(*each) for each in hooks]
+        progress = HookReports(self._sender, [self._sender.status(ids)] if ids else ())
         states.extend(progress.state(access, *each, self._access.now) for each in hooks[:limit])
         states.next = hooks[limit - 1][0] if len(hooks) > limit else None
         return states
@@ -314,7 +324,8 @@ class HookService:
         who = await self._access.require(by, Right.ADMIN, SELF)
         access = self._access.state
         hook = access.hook(record)
-        if hook and (shown := hook_listing.visible(access, who, record, hook)):
+        shown = hook_listing.visible(access, who, record, hook) if hook else None
+        if shown:
             return who, record, shown
         if not is_fresh:
             raise ReadUnavailable(

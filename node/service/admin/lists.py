@@ -203,9 +203,9 @@ class ListWriter:
     def wants_trash(self) -> bool:
         """Whether deletions should use the trash.
         If so, they must wait until the list of repositories is enabled."""
-        return bool(self._env.config.trash_days) and self._storage.journal.levels.current.allows(
-            Feature.REPOSITORY_LIST
-        )
+        if not self._env.config.trash_days:
+            return False
+        return self._storage.journal.levels.current.allows(Feature.REPOSITORY_LIST)
 
     async def prepare(self) -> None:
         """Refresh ``catalog.enabled`` before a creation or deletion. If a new cluster is configured
@@ -296,7 +296,8 @@ class ListWriter:
                 elif self._wanted:
                     await self._begin_in_turn()
             except (NodeError, UpgradeRefused) as error:
-                if self._catalog.enabled and told != (told := str(error)):
+                if self._catalog.enabled and str(error) != told:
+                    told = str(error)
                     log.info("repositories not listed yet", reason=told)
                 await asyncio.sleep(RETRY_S)
             else:
@@ -304,9 +305,8 @@ class ListWriter:
 
     async def _begin_in_turn(self) -> None:
         founders = self._catalog.founders.nodes
-        if len(founders) > RACING_MAX and (
-            earlier := sum(node < self._env.config.me for node in founders)
-        ):
+        earlier = sum(node < self._env.config.me for node in founders)
+        if len(founders) > RACING_MAX and earlier:
             with suppress(TimeoutError):
                 async with asyncio.timeout(earlier * FIRST_STEP_S):
                     while not self._catalog.enabled:  # noqa: ASYNC110 - once in a cluster's life
@@ -337,9 +337,9 @@ class ListWriter:
         me = self._env.config.me
         peers = self._cluster.peers
         while len(self._catalog.founders.nodes) > RACING_MAX:
-            if next(
-                (node for node in self._late(step) if node not in peers.silent), me
-            ) == me or me not in self._late(step):
+            late_and_alive = (node for node in self._late(step) if node not in peers.silent)
+            next_in_turn = next(late_and_alive, me)
+            if next_in_turn == me or me not in self._late(step):
                 break
             await asyncio.sleep(POLL_S)
         await self.update(SYSTEM, lambda _: {_record(step, me): b"true"})

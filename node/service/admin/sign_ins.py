@@ -125,8 +125,10 @@ class SignIns:
             raise SignInRefused(
                 "cannot sign in: the login belongs to a CI job, not a person; use a token"
             )
+        if not by.login:
+            return by
         # A session names only the linked subject.
-        if by.login and (link := link_of(self._access.state, by.login)):
+        if link := link_of(self._access.state, by.login):
             return replace(by, login=replace(by.login, subject=link.subject))
         return by
 
@@ -236,17 +238,19 @@ def _patch(
             raise _not_created(login, f"the name {new_name} is taken")
         account = new_name
         patch[new_name] = {"kind": "user", "links": {login.issuer: new_subject}}
-    if not account or ((user := access.user(account)) and user.disabled):
+    if not account:
         return {}
+    user = access.user(account)
+    if user and user.disabled:
+        return {}
+
     highest: dict[str, str | None] = {}
     for name, role in sorted(roles.items(), key=lambda pair: RIGHTS.get(pair[1] or "", Right.NONE)):
         # The configuration may have a group's former names.
         highest[access.present_owner(name)] = role
     for group, role in highest.items():
-        if (
-            isinstance(access.record(group) or Group(), Group)
-            and access.role_among(access.members(group), account) != role
-        ):
+        may_be_group = isinstance(access.record(group) or Group(), Group)
+        if may_be_group and access.role_among(access.members(group), account) != role:
             patch[group] = {"kind": "group", "members": {account: role}}
     return patch
 

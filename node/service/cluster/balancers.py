@@ -43,7 +43,8 @@ class Balancers:
     def leave(self, for_s: float = math.inf) -> None:
         now = self._clock.now()
         if not self.leaving:
-            self._left_at, self._was_probed = now, now - self._passed_at[0] <= PROBED_S
+            self._left_at = now
+            self._was_probed = now - self._passed_at[0] <= PROBED_S
         self._returns_at = max(self._returns_at, now + for_s)
 
     def remaining_s(self, notice_s: float) -> float:

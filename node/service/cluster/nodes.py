@@ -38,11 +38,13 @@ from node.service.disk import Disk
 
 INVITATION_S = 30 * 60
 PAGE = 1000
-CHECK_S, RESUME_S = 60.0, 30.0
-"""A request to remove a node checks repositories for up to ``CHECK_S``.
-A retry within ``RESUME_S`` resumes the check."""
-CONNECT_POLLS, CONNECT_POLL_S = 20, 0.25
-"""How long a change of address waits for the majority that the address may have restored."""
+CHECK_S = 60.0
+"""How long one request to remove a node may check repositories."""
+RESUME_S = 30.0
+"""A retry within this time resumes the check."""
+CONNECT_POLLS = 20
+"""How many times a change of address looks for the majority that it may have restored."""
+CONNECT_POLL_S = 0.25
 
 Edit = Callable[[NodeList], NodeList]
 
@@ -164,17 +166,21 @@ class NodeService:
         progress = {node: each for node, each in told.items() if each and each.version}
         reports = tuple(
             NodeReport(
-                node,
-                nodes.records[node],
-                node in told,
-                free.get(node),
-                progress[node].voting if node in progress else None,
-                sum(each.incoming.get(node, 0) for each in progress.values()),
-                progress[node].outgoing if node in progress else None,
-                (self._storage.fence.refusal if node == me else self._keeper.obstacle(node, pongs))
+                node=node,
+                record=nodes.records[node],
+                reachable=node in told,
+                free_bytes=free.get(node),
+                repositories=progress[node].voting if node in progress else None,
+                incoming=sum(each.incoming.get(node, 0) for each in progress.values()),
+                outgoing=progress[node].outgoing if node in progress else None,
+                problem=(
+                    self._storage.fence.refusal
+                    if node == me
+                    else self._keeper.obstacle(node, pongs)
+                )
                 or (progress[node].problem if node in progress else ""),
-                progress[node].read_replicas if node in progress else None,
-                behind.get(node),
+                read_replicas=progress[node].read_replicas if node in progress else None,
+                behind_s=behind.get(node),
             )
             for node in nodes.members
         )
@@ -196,14 +202,14 @@ class NodeService:
         lacking = sum(each.under_replicated for each in progress.values())
         settled = not nodes.from_list or (examined and not moving)
         return ClusterReport(
-            nodes.version,
-            nodes.replicas,
-            reports,
-            invited,
-            lacking,
-            settled,
-            nodes.home,
-            nodes.current.read_replicas,
+            version=nodes.version,
+            replicas=nodes.replicas,
+            nodes=reports,
+            invited=invited,
+            under_replicated=lacking,
+            settled=settled,
+            home=nodes.home,
+            read_replicas=nodes.current.read_replicas,
         )
 
     # ------------------------------------------------------------ new nodes
@@ -350,9 +356,8 @@ class NodeService:
             for peer in self._nodes.current.having("active", "draining", "gone")
         }
         members = [_member(*each) for each in (records | {node: own}).items()]
-        return (await asyncio.to_thread(welcome, self._config, members)).seal(
-            request, self._signer.sign
-        )
+        answer = await asyncio.to_thread(welcome, self._config, members)
+        return answer.seal(request, self._signer.sign)
 
     def _check_sole_founder(self) -> None:
         config = self._config
@@ -416,19 +421,16 @@ class NodeService:
         edits.member(self._nodes.current, node)
         known = self._nodes.records[node]
         keys = known.public_keys if update.public_key is None else (update.public_key,)
-        wanted = self._checked(
-            node,
-            replace(known, url=known.url if update.url is None else update.url, public_keys=keys),
-        )
+        url = known.url if update.url is None else update.url
+        wanted = self._checked(node, replace(known, url=url, public_keys=keys))
 
         def edit(nodes: NodeList) -> NodeList:
             if update.url is not None:
                 nodes = edits.move(nodes, node, wanted.url, known.url)
             record = edits.member(nodes, node)
             if update.public_key is not None:
-                retired = {*record.public_keys, *known.public_keys}.difference(keys).union(
-                    record.retired_keys
-                )
+                replaced = {*record.public_keys, *known.public_keys}.difference(keys)
+                retired = replaced.union(record.retired_keys)
                 record = replace(record, public_keys=keys, retired_keys=tuple(sorted(retired)))
             if update.zone is not None:
                 record = replace(record, zone=update.zone)
@@ -437,11 +439,9 @@ class NodeService:
             if update.region is not None:
                 record = replace(record, region=update.region)
             nodes = edits.update(nodes, node, record)
-            return (
-                nodes
-                if update.draining is None
-                else (edits.drain if update.draining else edits.stop_draining)(nodes, node)
-            )
+            if update.draining is None:
+                return nodes
+            return edits.drain(nodes, node) if update.draining else edits.stop_draining(nodes, node)
 
         edit(self._first_list)
         if node == self._config.me:
@@ -534,11 +534,11 @@ class NodeService:
             )
         await self._check_not_voting(node, [ACCESS_REPOSITORY.key], advice)
         while ids := catalog.ids(after, PAGE):
-            await self._check_not_voting(
-                node, [each for each in ids if not catalog.is_abandoned(each)], advice
-            )
+            in_use = [each for each in ids if not catalog.is_abandoned(each)]
+            await self._check_not_voting(node, in_use, advice)
             after = ids[-1]
-            if len(ids) == PAGE and (now := self._clock.now()) - began_at >= CHECK_S:
+            now = self._clock.now()
+            if len(ids) == PAGE and now - began_at >= CHECK_S:
                 self._paused = {(node, version): (after, now)}
                 raise NodeChangeRefused(Reason.PARTLY_CHECKED.sentence(node, after))
 

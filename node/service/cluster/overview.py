@@ -71,13 +71,13 @@ class Push:
         cls, name: str, change: Change, request: Request, updates_max: int = UPDATES_KEPT
     ) -> "Push":
         return cls(
-            request.txn,
-            change.repository,
-            name,
-            change.kind,
-            request.actor,
-            request.node,
-            request.at_ms,
+            txn=request.txn,
+            repository=change.repository,
+            name=name,
+            kind=change.kind,
+            actor=request.actor,
+            node=request.node,
+            at_ms=request.at_ms,
             version=change.base.version + 1,
             updates=shown_updates(request.updates[:updates_max]),
             update_count=shown_count(request),
@@ -179,10 +179,10 @@ class NodeOverview:
         since = change.base.version
         if present.digest == digest or not present.number:
             return present
-        history = self._journal.history
-        while since < change.base.version + CHANGES_MAX and (
-            page := await history(change.repository, since, KEPT_MAX)
-        ):
+        while since < change.base.version + CHANGES_MAX:
+            page = await self._journal.history(change.repository, since, KEPT_MAX)
+            if not page:
+                break
             for entry in page:
                 if entry.change.kind is ChangeKind.HANDOVER:
                     return entry.change.voters_before(present)
@@ -268,14 +268,14 @@ class NodeOverview:
 
 def _not_committed(record: TransactionRecord) -> Push:
     return Push(
-        record.txn,
-        record.repository,
-        record.repository,
-        ChangeKind(record.kind),
-        record.actor,
-        record.node,
-        record.submitted_at_ms,
-        record.outcome or OutcomeKind.UNKNOWN,
+        txn=record.txn,
+        repository=record.repository,
+        name=record.repository,
+        kind=ChangeKind(record.kind),
+        actor=record.actor,
+        node=record.node,
+        at_ms=record.submitted_at_ms,
+        outcome=record.outcome or OutcomeKind.UNKNOWN,
         reason=record.reason,
         took_ms=sum(record.phases_ms.values()),
     )

@@ -62,13 +62,13 @@ class PeerHeartbeats:
             self.degradation.slow_disk.on_asked()
         identity = self.journal.identity
         return Pong(
-            identity.journal,
-            identity.incarnation,
-            self.journal.sequence,
-            peers.transport.up,
-            mine.epoch,
-            mine.seen,
-            mine.member_record,
+            journal=identity.journal,
+            incarnation=identity.incarnation,
+            sequence=self.journal.sequence,
+            transport_up=peers.transport.up,
+            epoch=mine.epoch,
+            seen=mine.seen,
+            member_record=mine.member_record,
             root=self.anti_entropy.root(sender) if self.replicas.open else "",
             granted=mine.granted,
             others=self.membership.seen_of_others(message),

@@ -57,9 +57,10 @@ Meanwhile, it holds every overwritten entry in memory (N7)."""
 SNAPSHOTS_MAX = 64
 """The maximum number of multi-page snapshots that are kept for peers to read.
 A snapshot shares its replica's tables."""
-CHANGES_MAX, CHANGES_WAIT_S = 64, 0.05
-"""A heartbeat reply reads repository summaries within these limits, in case the disk is slow.
-The peer fetches the rest."""
+CHANGES_MAX = 64
+"""The maximum number of repository summaries in a heartbeat reply. The peer fetches the rest."""
+CHANGES_WAIT_S = 0.05
+"""How long a heartbeat reply waits for those summaries, in case the disk is slow."""
 
 log = structlog.get_logger()
 

@@ -75,19 +75,18 @@ class PeerTransfers:
         replica = await self.replicas.get(message.repository)
         store = self.storage.store
         journal = self.storage.journal
-        inline = next(iter(store.inline([message.pack])), None) or await journal.inline_pack(
-            message.pack
-        )
+        in_memory = next(iter(store.inline([message.pack])), None)
+        inline = in_memory or await journal.inline_pack(message.pack)
         if inline is not None:
-            return _once((inline.index if message.index else inline.pack)[message.offset :])
+            content = inline.index if message.index else inline.pack
+            return _once(content[message.offset :])
+
         stream = await store.reader.open_pack(
             replica.register.name, message.pack, message.index, message.offset
         )
-        return (
-            None
-            if stream is None
-            else self._watched(stream, sender, message, replica.applied_register)
-        )
+        if stream is None:
+            return None
+        return self._watched(stream, sender, message, replica.applied_register)
 
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register

@@ -62,6 +62,7 @@ class NodeProblems:
             return "starting: replaying the journal"
         if refusal:
             return refusal
+
         broker = "" if transport.up else f"{transport.name} is unreachable: {transport.detail}"
         if not write_ready:
             of = f"of the voters of {ACCESS_REPOSITORY}" if self.readiness.partial else "nodes"
@@ -79,21 +80,19 @@ class NodeProblems:
             return f"this node has started, and waits until {', '.join(awaited)} can reach it"
         if broker and self.cluster.peers.on_fallback:
             broker += "; messages go over HTTP"
-        if self.readiness.partial and (count := self.activity.transfers.progress.without_quorum):
+        count = self.activity.transfers.progress.without_quorum if self.readiness.partial else 0
+        if count:
             return (
                 self.activity.alarms.last(self.cluster.catalog.lists)
                 or f"no quorum is reachable for {count} of this node's repositories"
             )
-        certificate = (
-            self.certificate.problem(self.cluster.peers.clock.bounds().best)
-            if self.certificate
-            else ""
-        )
-        bucket = (
-            f"lfs_store is not used: {self.bucket.problem}"
-            if self.bucket and self.bucket.problem
-            else ""
-        )
+
+        certificate = ""
+        if self.certificate:
+            certificate = self.certificate.problem(self.cluster.peers.clock.bounds().best)
+        bucket = ""
+        if self.bucket and self.bucket.problem:
+            bucket = f"lfs_store is not used: {self.bucket.problem}"
         return (
             self.activity.alarms.last(self.cluster.catalog.lists)
             or self.readiness.degradation.problem

@@ -41,9 +41,8 @@ class SharedKeyService:
             str(node): Address(url, self._nodes.records[node].public_keys)
             for node, url in self._nodes.urls.items()
         }
-        return (await asyncio.to_thread(self._answer, request, members)).seal(
-            request, self._signer.sign
-        )
+        answer = await asyncio.to_thread(self._answer, request, members)
+        return answer.seal(request, self._signer.sign)
 
     def _check(self, request: KeyRequest) -> None:
         sender = NodeId(request.sender)

@@ -75,9 +75,10 @@ class Cleanup:
         name = ""
         self._unfinished = False
         with suppress(ListUnreadable):
-            while self._access.known and (
-                name := next(removed_names(self._access.state, name), "")
-            ):
+            while self._access.known:
+                name = next(removed_names(self._access.state, name), "")
+                if not name:
+                    break
                 await self._clean(name)
                 await asyncio.sleep(0)
         self._unfinished |= not self._access.known

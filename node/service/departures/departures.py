@@ -166,20 +166,21 @@ class Departures:
         for name, survey in surveys.items():
             effects = (await self._page(survey, "", EXAMINED_MAX, with_locks=False)).effects
             found[name] = [effect for effect in effects if effect.revocable or effect.handover]
-            if (examined := examined + len(effects)) >= EXAMINED_MAX:
+            examined += len(effects)
+            if examined >= EXAMINED_MAX:
                 break
+
         holders = {former: surveys[name] for name in found for former in surveys[name].names}
         query = LockQuery(tuple(islice(holders, HOLDERS_MAX)))
-        for repository, lock in (
-            (await held_locks(self._journal, self._cluster, query)).locks if found else ()
-        ):
+        locks = (await held_locks(self._journal, self._cluster, query)).locks if found else ()
+        for repository, lock in locks:
             holder = holders.get(lock.holder)
             if holder and access.lists.is_live(repository):
                 found[holder.name].append(holder.locked(repository, lock))
+
         more = len(found) < len(names) or len(names) == REMOVED_MAX
-        return {name: effects for name, effects in found.items() if effects}, max(
-            found
-        ) if more else None
+        continue_after = max(found) if more else None
+        return {name: effects for name, effects in found.items() if effects}, continue_after
 
     async def _admit(self, by: Credential) -> None:
         await self._access.require(by, Right.ADMIN)
@@ -202,12 +203,11 @@ class Departures:
             raise RecordRefused(
                 f"cannot hand over to {successor}, which was renamed to {present}: use that name"
             )
-        if successor and (
-            successor == name or (user := access.user(successor)) is None or user.disabled
-        ):
-            raise RecordRefused(
-                f"cannot hand over to {successor}: choose another account, which must be enabled"
-            )
+        if successor:
+            user = None if successor == name else access.user(successor)
+            if user is None or user.disabled:
+                advice = "choose another account, which must be enabled"
+                raise RecordRefused(f"cannot hand over to {successor}: {advice}")
         level = self._journal.levels.current.active
         return Survey(
             access, name, self._access.now, level, removing=departure.removing, successor=successor
@@ -317,17 +317,13 @@ class Departures:
         unasked = set[str]()
         while more:
             repository, _, path = after.partition(" ")
-            locks, more, silent = await held_locks(
-                self._journal,
-                self._cluster,
-                LockQuery(survey.names[:HOLDERS_MAX], (repository, path)),
-            )
+            query = LockQuery(survey.names[:HOLDERS_MAX], (repository, path))
+            locks, more, silent = await held_locks(self._journal, self._cluster, query)
             unasked.update(silent)
             for key, lock in locks:
-                yield (
-                    (after := f"{key} {lock.path}"),
-                    [survey.locked(key, lock)] if survey.access.lists.is_live(key) else [],
-                )
+                after = f"{key} {lock.path}"
+                effects = [survey.locked(key, lock)] if survey.access.lists.is_live(key) else []
+                yield after, effects
         if unasked:
             text = f"the locks in repositories that only {', '.join(sorted(unasked))} can show"
             # This position sorts after every repository.

@@ -102,6 +102,7 @@ def _steps(patch: Patch, basis: AccessState) -> Iterator[Patch]:
             yield step
             step = {}
             total = 0
-        step[name], total = fields, total + size
+        step[name] = fields
+        total += size
     if step:
         yield step

@@ -14,11 +14,14 @@ from node.ports.errors import ArchiveRefused
 
 Form = Literal["tar", "tar.gz", "zip"]
 
-ZIP_MEMBERS_MAX, ZIP_NAMES_BYTES_MAX = 200_000, 32 * 1024**2
-"""Limits on the member list of a zip file.
-The list is written last, so it stays in memory until then."""
-_ZIP_FIRST_S, _ZIP_LAST_S = 315_532_800, 4_354_819_198
-"""A zip file can express times from 1980 to 2107."""
+ZIP_MEMBERS_MAX = 200_000
+"""Limits the member list of a zip file, which is written last and stays in memory until then."""
+ZIP_NAMES_BYTES_MAX = 32 * 1024**2
+"""The maximum total size of the names in that list."""
+_ZIP_FIRST_S = 315_532_800
+"""The earliest time that a zip file can express, in 1980."""
+_ZIP_LAST_S = 4_354_819_198
+"""The latest time that a zip file can express, in 2107."""
 _GZIP_WINDOW_BITS = 31
 
 
@@ -102,14 +105,23 @@ class ZipWriter:
                 f"the list of files is too large for a zip file (at most {most}): "
                 "download the tar.gz instead"
             )
+
+        name = member.name.rstrip("/")
+        if member.isdir():
+            name += "/"
+            mode = stat.S_IFDIR | (member.mode & 0o755)
+        elif member.issym():
+            mode = stat.S_IFLNK | 0o777
+        else:
+            mode = stat.S_IFREG | (member.mode & 0o755)
         at = time.gmtime(min(max(member.mtime, _ZIP_FIRST_S), _ZIP_LAST_S))
-        info = _ZipMember(member.name.rstrip("/") + "/" * member.isdir(), at[:6])
-        kind = stat.S_IFDIR if member.isdir() else stat.S_IFLNK if member.issym() else stat.S_IFREG
-        info.external_attr = (kind | (0o777 if member.issym() else member.mode & 0o755)) << 16
+        info = _ZipMember(name, at[:6])
+        info.external_attr = mode << 16
         info.file_size = member.size  # zipfile chooses the 64-bit format by this size
         if member.size and self._level:
             info.compress_type = zipfile.ZIP_DEFLATED
-            info._compresslevel = self._level  # type: ignore[attr-defined]  # public only from Python 3.13
+            # This attribute is public only from Python 3.13.
+            info._compresslevel = self._level  # type: ignore[attr-defined]
         self._content = self._zip.open(info, "w")
         self._content.write(_raw(member.linkname))
 

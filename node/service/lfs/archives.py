@@ -126,7 +126,8 @@ class LargeFileArchives:
             size = member.info.size
             start = await tar.exactly(min(size, BATCH_BYTES))
             name = file_named_by(start) if size in SIZES else None
-            if name and (file := await find(name)):
+            file = await find(name) if name else None
+            if file:
                 yield _resized(member, file.size_bytes)
                 async with aclosing(as_bytes(self._files.download(file, 0))) as pieces:
                     # Gzip's output can depend on the sizes of the pieces, which vary by source.
@@ -180,7 +181,10 @@ async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
     The global header is a member without content."""
     headers = b""
     extended = dict[str, str]()
-    while any(block := await tar.exactly(BLOCKSIZE)):
+    while True:
+        block = await tar.exactly(BLOCKSIZE)
+        if not any(block):
+            return None
         if modified_at is not None:
             block = _with_field(block, _TIME_FIELD, b"%011o\0" % min(modified_at, _TIME_S_MAX))
         headers += block
@@ -201,14 +205,11 @@ async def _next_member(tar: Reader, modified_at: int | None) -> Member | None:
             info.size = 0
             if info.type == XHDTYPE:
                 continue
-        info.name, info.linkname = (
-            extended.get("path", info.name),
-            extended.get("linkpath", info.linkname),
-        )
+        info.name = extended.get("path", info.name)
+        info.linkname = extended.get("linkpath", info.linkname)
         info.size = int(extended.get("size", info.size))
         info.pax_headers = extended
         return Member(info, headers)
-    return None
 
 
 def _extended(records: bytes) -> dict[str, str]:
@@ -216,13 +217,10 @@ def _extended(records: bytes) -> dict[str, str]:
     found = {}
     while records:
         length = int(records.partition(b" ")[0])
-        key, _, value = (
-            records[: length - 1]
-            .partition(b" ")[2]
-            .decode("utf-8", "surrogateescape")
-            .partition("=")
-        )
-        found[key], records = value, records[length:]
+        assignment = records[: length - 1].partition(b" ")[2]
+        key, _, value = assignment.decode("utf-8", "surrogateescape").partition("=")
+        found[key] = value
+        records = records[length:]
     return found
 
 

@@ -214,10 +214,8 @@ class LargeFileService:
         if refusal:
             raise refusal
         added_bytes = 0 if file.sha256 in register.files else file.size_bytes
-        with (
-            await self._quotas.reserve(register.repository, added_bytes),
-            self._storage.store.files.kept([file]),
-        ):
+        reservation = await self._quotas.reserve(register.repository, added_bytes)
+        with reservation, self._storage.store.files.kept([file]):
             try:
                 async with self.limiter.turn(account):
                     obstacle = self._relays.obstacle(register)
@@ -226,12 +224,8 @@ class LargeFileService:
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:
-                        await in_bucket.put(
-                            self._bucket,
-                            file := replace(file, upload=txn),
-                            pieces,
-                            self._env.config,
-                        )
+                        file = replace(file, upload=txn)
+                        await in_bucket.put(self._bucket, file, pieces, self._env.config)
             except NoQuorum as error:
                 return Outcome(
                     OutcomeKind.ABORTED,
@@ -247,11 +241,10 @@ class LargeFileService:
                 self._env.clock.wall_ms(),
                 lfs=LfsUpdate(adds=(file,)),
             )
-            return await self._writes.submit(
-                WriteRequest(
-                    ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
-                )
+            write = WriteRequest(
+                ChangeKind.UPLOAD, name, request, admit, after=register.deleted_at_version
             )
+            return await self._writes.submit(write)
 
     async def upload_unhashed(
         self,

@@ -34,9 +34,10 @@ LOOKUPS_MAX = 16
 """The maximum number of concurrent requests to the bucket for one batch."""
 LOOKUP_S = 20.0
 """The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
-CHECK_S, RECHECK_S = 30.0, 5.0
-"""The intervals between checks of the bucket: ``CHECK_S`` while it works, and ``RECHECK_S`` while
-it is failing."""
+CHECK_S = 30.0
+"""The interval between checks of the bucket while it works."""
+RECHECK_S = 5.0
+"""The interval between checks while the bucket is failing."""
 
 log = structlog.get_logger()
 
@@ -139,7 +140,8 @@ def _generation(config: Config, storage: Storage, prefix: str) -> str:
     if storage.fence.restoring:
         raise ReadUnavailable(f"{config.me} is still restoring its repositories")
     epoch = storage.journal.epochs.epoch
-    return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{storage.journal.files_removed.get(prefix, 0)}"
+    removed = storage.journal.files_removed.get(prefix, 0)
+    return f"{epoch.incarnation}.{epoch.boot}.{epoch.boot_id}.{removed}"
 
 
 class BucketUpkeep:

@@ -28,9 +28,10 @@ from node.service.read.contents import RepositoryContents
 
 SEARCHES_MAX = 2
 SEARCHES_WAITING_MAX = 64
-REPOSITORIES_MAX, NAMES_MAX = 20_000, 500_000
-"""The maximum number of cached search results, and the maximum total number of file and pack names
-in them."""
+REPOSITORIES_MAX = 20_000
+"""The maximum number of cached search results."""
+NAMES_MAX = 500_000
+"""The maximum total number of file and pack names in those results."""
 NAMES_INLINE_MAX = 2000
 """A search result with more names than this is compared with the repository's files in a worker
 thread."""
@@ -107,13 +108,13 @@ class MissingFiles:
             # A running garbage collection has removed files, but not yet their pointers.
             return Missing(complete=False)
         for _ in range(2):  # a search that is already running may be for an earlier version
-            if self._is_searched(register) or (task := self._start(register, repacker)) is None:
+            if self._is_searched(register):
                 break
-            if (
-                not (await asyncio.wait([task], timeout=wait_s))[0]
-                or task.cancelled()
-                or not task.result()
-            ):
+            task = self._start(register, repacker)
+            if task is None:
+                break
+            done, _pending = await asyncio.wait([task], timeout=wait_s)
+            if not done or task.cancelled() or not task.result():
                 break
         unlisted = self._known(register).unlisted
         complete = self._is_searched(register)

@@ -43,5 +43,6 @@ def appended(
     The chain keeps room for ``spare`` commits."""
     if tip and tip.count >= DEPTH_MAX - spare:
         while tip.parents and (tip.count >= DEPTH_MAX - spare or len(tip.message) <= len(lines)):
-            tip, lines = tip.parents[0], tip.message + lines
+            lines = tip.message + lines
+            tip = tip.parents[0]
     return lines, (tip,) if tip else ()

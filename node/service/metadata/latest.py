@@ -5,9 +5,10 @@ from collections.abc import Iterable, Sequence
 
 from node.service.metadata.records import Release
 
-UNRANKED, LEGACY_DRAFT = 1, 2
-"""The ranks of a release that is not published yet.
-Publishing treats them like ``make_latest`` true and legacy."""
+UNRANKED = 1
+"""The rank of an unpublished release that publishing treats like ``make_latest`` true."""
+LEGACY_DRAFT = 2
+"""The rank of an unpublished release that publishing treats like ``make_latest`` legacy."""
 
 _SUFFIXES = r"(-[0-9A-Za-z.-]+)?(?:\+[0-9A-Za-z.-]+)?\Z"
 _DOTTED = re.compile(r"(\d{1,30}(?:\.\d{1,30})+)" + _SUFFIXES, re.ASCII)

@@ -15,8 +15,10 @@ from node.replica.parts import Storage
 from node.service.metadata.commits import LOG_FORMAT, MetadataCommit, parse_commits
 from node.service.read.contents import RepositoryContents
 
-CACHE_BYTES_MAX, COMMIT_BYTES = 32 * 1024**2, 400
-"""The size of the cache without decoded releases, and the memory overhead per commit."""
+CACHE_BYTES_MAX = 32 * 1024**2
+"""The size of the cache without decoded releases."""
+COMMIT_BYTES = 400
+"""The memory overhead per commit."""
 COMMITS_MAX = 1_000_000
 """More commits than the limits on releases allow."""
 

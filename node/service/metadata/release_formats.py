@@ -29,9 +29,11 @@ from node.service.metadata.trees import PATH_LENGTH, Path, path_of, values_of
 SPARE_COMMITS = 8
 """How many commits of a chain only removals may use.
 Removals then merge with each other, and not with other lines."""
-GAIN, TIGHT_GAIN = 2, 8
+GAIN = 2
 """A removal compacts a log if that frees this many times as much as it writes.
 Usage rises until garbage collection runs."""
+TIGHT_GAIN = 8
+"""Replaces ``GAIN`` if ``Attempt.tight`` is set."""
 
 _DECODER = msgspec.json.Decoder(Release)
 encoded = msgspec.json.Encoder().encode_lines

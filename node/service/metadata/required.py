@@ -99,7 +99,7 @@ def _refusal(required: Requirement, found: Sequence[Status], judge: _Judge) -> s
             unmet.append(f"{context} {_WORDS[status.state]}{_whose(reporters)}")
     if not unmet:
         return ""
-    more = f", and {len(unmet) - NAMED_MAX} more" * (len(unmet) > NAMED_MAX)
+    more = f", and {len(unmet) - NAMED_MAX} more" if len(unmet) > NAMED_MAX else ""
     advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
     return (
         f"protected: {required.commit[:12]} lacks required statuses: "

@@ -78,13 +78,9 @@ async def has_statuses(store: MetadataStore, register: Register, commit: str) ->
 
 def combined_state(current: Collection[Status]) -> State:
     states = {status.state for status in current}
-    return (
-        "failure"
-        if states & {"error", "failure"}
-        else "success"
-        if states == {"success"}
-        else "pending"
-    )
+    if states & {"error", "failure"}:
+        return "failure"
+    return "success" if states == {"success"} else "pending"
 
 
 def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> None:

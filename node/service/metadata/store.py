@@ -211,20 +211,19 @@ class MetadataStore:
         """Applies the writes, and sets their ``applied``.
         If all are refused, sets their results and returns ``None``."""
         old = await self.loader.tips(register, {write.edit.ref for write in batch})
-        compactions = (
-            {}
-            if tight
-            else {ref: await self._compaction(register, ref, tip) for ref, tip in old.items()}
-        )
+        compactions = {}
+        if not tight:
+            for ref, tip in old.items():
+                compactions[ref] = await self._compaction(register, ref, tip)
+
         now = self._env.clock.bounds()
         level = self._storage.journal.levels.current.active
         attempt = Attempt(
             register, PackBuilder(register.object_format, now.best_ms), now, level, tight
         )
         build = partial(_built, attempt, old, compactions, batch)
-        is_small = sum(map(size_bytes_of, old.values())) <= LOOP_BYTES_MAX and not any(
-            compactions.values()
-        )
+        size_bytes = sum(map(size_bytes_of, old.values()))
+        is_small = size_bytes <= LOOP_BYTES_MAX and not any(compactions.values())
         built = build() if is_small else await asyncio.to_thread(build)
         if not built:
             for write in batch:

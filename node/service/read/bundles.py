@@ -162,11 +162,16 @@ class BundleCache:
         bundle = await self._newest(repository)
         register = await self._register(repository)
         due = bundle is None or bundle.is_outdated(register, now)
-        if due and often and self._building is None and now >= self._again_at.get(repository, now):
-            self._building = repository, self._tasks.spawn(self._build(register))
-        if bundle is None and self._building is not None and self._building[0] == repository:
-            await asyncio.wait([self._building[1]], timeout=WAIT_S)
-            bundle = await self._newest(repository)
+        may_build = self._building is None and now >= self._again_at.get(repository, now)
+        if due and often and may_build:
+            build = self._tasks.spawn(self._build(register))
+            self._building = repository, build
+
+        if bundle is None and self._building is not None:
+            being_built, build = self._building
+            if being_built == repository:
+                await asyncio.wait([build], timeout=WAIT_S)
+                bundle = await self._newest(repository)
         if bundle is not None:
             bundle.requested_at = now
         return bundle
@@ -209,19 +214,18 @@ class BundleCache:
             return bundle in self._bundles
 
     def _era(self, register: Register) -> object:
-        """Return a value that changes with every deletion, garbage collection or repair of the
-        repository."""
+        """Return a value that changes with every deletion, garbage collection or repair."""
         repairs = self._read_repair.repair_number(register.repository)
         return register.exists, register.deleted_at_version, register.marked, repairs
 
     async def _reaches(self, register: Register, bundle: SpooledBundle) -> bool:
         if register.position == bundle.checked_at:
             return True
-        moved = {
-            name: ref
-            for name, oid in bundle.refs.items()
-            if not (ref := register.refs.get(name)) or ref.oid != oid
-        }
+        moved = {}
+        for name, oid in bundle.refs.items():
+            ref = register.refs.get(name)
+            if not ref or ref.oid != oid:
+                moved[name] = ref
         if not moved:
             return True
         tip = moved.pop(bundle.head, None)
@@ -285,14 +289,14 @@ class BundleCache:
         size_bytes = bundle.size_bytes + len(held)
         if size_bytes > config.bundles_bytes_max or self._disk_is_short():
             raise DiskFull("the bundle exceeds bundles_bytes_max, or the disk is short of space")
-        while (
-            len(self._bundles) >= BUNDLES_MAX
-            or size_bytes + sum(each.size_bytes for each in self._bundles)
-            > config.bundles_bytes_max
-        ):
+        room_bytes = config.bundles_bytes_max - size_bytes
+        while len(self._bundles) >= BUNDLES_MAX or self._cached_bytes() > room_bytes:
             self._drop(min(self._bundles, key=lambda each: each.requested_at))
         await bundle.append(bytes(held))
         held.clear()
+
+    def _cached_bytes(self) -> int:
+        return sum(bundle.size_bytes for bundle in self._bundles)
 
     def _disk_is_short(self) -> bool:
         """Whether space is too low for bundles.
@@ -323,9 +327,6 @@ def _tag(repository: RepoId, node: NodeId) -> str:
 def _refs_of(register: Register) -> dict[RefName, Oid]:
     """Return the refs to bundle: the default branch and the tags.
     Other branches are deleted and rewound too often."""
-    tags = nlargest(
-        TAGS_MAX, (name for name in register.refs.resident if name.startswith("refs/tags/"))
-    )
-    return {
-        name: ref.oid for name in (register.head, *sorted(tags)) if (ref := register.refs.get(name))
-    }
+    tags = (name for name in register.refs.resident if name.startswith("refs/tags/"))
+    names = [register.head, *sorted(nlargest(TAGS_MAX, tags))]
+    return {name: ref.oid for name in names if (ref := register.refs.get(name))}

@@ -69,19 +69,14 @@ class RepositoryContents:
     async def _copy(self, register: Register) -> tuple[int, ...]:
         replica = await self._replicas.get(register.repository)
         repairs = self._read_repair.repair_number(register.repository)
-        return (
-            register.deleted_at_version,
-            repairs,
-            register.marked,
-            int(await replica.is_collected()),
-        )
+        is_collected = await replica.is_collected()
+        return register.deleted_at_version, repairs, register.marked, int(is_collected)
 
     async def check(self, register: Register) -> None:
         """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read
         its replacement."""
-        if (
-            await self._replicas.get(register.repository)
-        ).register.deleted_at_version != register.deleted_at_version:
+        replica = await self._replicas.get(register.repository)
+        if replica.register.deleted_at_version != register.deleted_at_version:
             raise RepositoryAbsent(f"repository {register.name} was deleted meanwhile")
 
     def doubt(self, register: Register, sign: str) -> None:
@@ -94,15 +89,10 @@ class RepositoryContents:
         """Streams an export with back-pressure.
         It is queued like a fetch, and raises the same errors as ``upload_pack``."""
         version = export.register.position.version if export.register else None
-        key = (
-            register.repository,
-            await self._copy(register),
-            version,
-            replace(export, register=None),
-        )
-        async with aclosing(
-            self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)
-        ) as answer:
+        copy = await self._copy(register)
+        key = (register.repository, copy, version, replace(export, register=None))
+        answer = self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)
+        async with aclosing(answer):
             async for piece in answer:
                 if not isinstance(piece, Waiting):
                     yield piece
@@ -110,9 +100,8 @@ class RepositoryContents:
     async def commit_time(self, register: Register, oid: Oid, *, client: str) -> int | None:
         """Returns the committer's time in seconds, or ``None`` if the object is neither a commit
         nor a tag of one."""
-        async with aclosing(
-            as_bytes(self.export(register, Export("time", oid), client=client))
-        ) as pieces:
+        pieces = as_bytes(self.export(register, Export("time", oid), client=client))
+        async with aclosing(pieces):
             output = b"".join([piece async for piece in pieces])
         return int(output.strip() or 0) if output else None
 

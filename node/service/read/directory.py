@@ -29,9 +29,10 @@ ROWS = 64
 """The number of rows in the first read from a journal."""
 NAMES = 256
 """The number of names that are scanned before other tasks may run."""
-PREFIX_COST, NAME_COST = 16, 4
-"""The minimum cost of looking up one owner's repositories, and the cost of looking up one name,
-measured in scanned names."""
+PREFIX_COST = 16
+"""The minimum cost of looking up one owner's repositories, measured in scanned names."""
+NAME_COST = 4
+"""The cost of looking up one name, measured in scanned names."""
 
 
 @dataclass(slots=True)
@@ -73,12 +74,12 @@ class Directory:
         """Returns a page of repositories from ``names``, filtered by ``wanted``, without refs. A
         repository has version 0 if none of its voters answers."""
         found: list[Register] = []
+        size = max(limit, ROWS)
         async with aclosing(self.names(prefix, reach, after)) as pages:
             async for page in pages:
-                for first in range(0, len(page), size := max(limit, ROWS)):
-                    found += await self.located(
-                        [each for _, each in page[first : first + size] if wanted(each)]
-                    )
+                for first in range(0, len(page), size):
+                    ids = [each for _, each in page[first : first + size] if wanted(each)]
+                    found += await self.located(ids)
                     if len(found) >= limit:
                         return found[:limit]
         return found
@@ -92,17 +93,20 @@ class Directory:
         self._replicas.check()
         page: list[tuple[RepoId, RepoId]] = []
         work = 0
-        for text, is_prefix in (reach if self._catalog.complete else EVERYTHING).parts(
-            prefix, after
-        ):
+        if not self._catalog.complete:
+            reach = EVERYTHING
+        for text, is_prefix in reach.parts(prefix, after):
             reached: str | None = max(after, text)
             while reached is not None:
-                names = (
-                    await self._below(text, reached) if is_prefix else self._exactly(RepoId(text))
-                )
-                reached = names[-1][0] if is_prefix and names else None
+                if is_prefix:
+                    names = await self._below(text, reached)
+                    reached = names[-1][0] if names else None
+                    work += max(len(names), PREFIX_COST)
+                else:
+                    names = self._exactly(RepoId(text))
+                    reached = None
+                    work += NAME_COST
                 page += names
-                work = work + max(len(names), PREFIX_COST if is_prefix else NAME_COST)
                 if work >= NAMES:
                     yield page
                     page = []
@@ -112,18 +116,13 @@ class Directory:
 
     async def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
         if self._catalog.complete:
-            own = (
-                [(ACCESS_REPOSITORY.key, ACCESS_REPOSITORY.key)]
-                if after < ACCESS_REPOSITORY.key
-                else []
-            )
+            access = ACCESS_REPOSITORY.key
+            own = [(access, access)] if after < access else []
             names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
         else:
-            names = [
-                (row.repository, row.repository)
-                for row in await self._storage.journal.repositories(after, NAMES)
-            ]
-        return [each for each in names if each[0].startswith(prefix)]
+            rows = await self._storage.journal.repositories(after, NAMES)
+            names = [(row.repository, row.repository) for row in rows]
+        return [(name, repository) for name, repository in names if name.startswith(prefix)]
 
     def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
         repository = name if name == ACCESS_REPOSITORY.key else self._catalog.lists.holder(name)
@@ -139,10 +138,10 @@ class Directory:
     async def owns_any(self, owner: str) -> bool:
         """Whether this owner has a repository, which may be in the trash."""
         self._replicas.check()
-        return bool(
-            await self._below(f"{owner}/", f"{owner}/")
-            or self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1)
-        )
+        prefix = f"{owner}/"
+        if await self._below(prefix, after=prefix):
+            return True
+        return bool(self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
         """Returns these repositories without refs, in the given order.
@@ -150,6 +149,7 @@ class Directory:
         if not self._catalog.complete:
             rows = await self._rows(ids)
             return [rows[repository] for repository in ids if repository in rows]
+
         lists = self._catalog.lists
         locations = await self._cluster.locator.find_all(ids)
         found = []
@@ -182,6 +182,7 @@ class Directory:
                 raise
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
+
         target = catalog.wanted(name.key) if catalog.complete else found.voters.nodes
         return (
             replace(found, name=catalog.lists.name_of(name.key, found.name)),
@@ -194,24 +195,20 @@ class Directory:
         with their current names. Deleted repositories are yielded with an empty name, so that the
         caller can limit the work."""
         seen = set[RepoId]()
-        others = (
-            self._cluster.peers.others - self._cluster.peers.silent
-            if self._catalog.complete
-            else ()
-        )
+        peers = self._cluster.peers
+        others = peers.others - peers.silent if self._catalog.complete else ()
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]
         await asyncio.gather(*map(self._refill, feeds))
+
         while feeds := [feed for feed in feeds if feed.rows]:
             feed = max(feeds, key=lambda each: each.rows[0].at_ms)
             row = feed.rows.popleft()
             lists = self._catalog.lists
             if row.repository not in seen:
                 seen.add(row.repository)
-                yield row._replace(
-                    name=lists.name_of(row.repository, row.name)
-                    if lists.is_live(row.repository)
-                    else ""
-                )
+                is_live = lists.is_live(row.repository)
+                name = lists.name_of(row.repository, row.name) if is_live else ""
+                yield row._replace(name=name)
             if not feed.rows:
                 await self._refill(feed)
 
@@ -221,13 +218,11 @@ class Directory:
         if question is None:
             return
         with suppress(TransportError):
-            own = feed.node == self._config.me
-            ask = self._cluster.peers.request
-            page = await (
-                self.latest_page(question)
-                if own
-                else ask(feed.node, question, timeout_s=QUERY_TIMEOUT_S)
-            )
+            if feed.node == self._config.me:
+                page = await self.latest_page(question)
+            else:
+                peers = self._cluster.peers
+                page = await peers.request(feed.node, question, timeout_s=QUERY_TIMEOUT_S)
             assert isinstance(page, LatestPage)
             feed.rows.extend(map(Changed._make, page.rows))
         if len(feed.rows) == question.limit:
@@ -236,15 +231,14 @@ class Directory:
     # ------------------------------------------------------------ for peers
 
     async def answer(self, question: Locate | Latest) -> Locations | LatestPage:
-        return await (
-            self.locations(question) if isinstance(question, Locate) else self.latest_page(question)
-        )
+        if isinstance(question, Locate):
+            return await self.locations(question)
+        return await self.latest_page(question)
 
     async def latest_page(self, question: Latest) -> LatestPage:
         self._replicas.check()
-        return LatestPage(
-            tuple(await self._storage.journal.latest(question.before, question.limit))
-        )
+        rows = await self._storage.journal.latest(question.before, question.limit)
+        return LatestPage(tuple(rows))
 
     async def locations(self, question: Locate) -> Locations:
         self._replicas.check()
@@ -258,7 +252,9 @@ class Directory:
         for repository in wanted:
             with suppress(NodeError):
                 row = None if self._replicas.peek(repository) else rows.get(repository)
-                found.append(_location(row or await self._read(repository, question.fresh)))
+                register = row or await self._read(repository, question.fresh)
+                found.append(_location(register))
+
         if question.sizes:
             sizes = await self._storage.journal.sizes([each.repository for each in found])
             found = [replace(each, size_bytes=sizes[each.repository]) for each in found]
@@ -271,8 +267,7 @@ class Directory:
         reached = ""
         for repository in sorted(repositories):
             if repository > reached:
-                just_before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
-                page = await self._storage.journal.repositories(just_before, ROWS)
+                page = await self._storage.journal.repositories(just_before(repository), ROWS)
                 if not page:
                     break
                 rows.update((row.repository, row) for row in page)
@@ -288,7 +283,20 @@ class Directory:
         return await self._reader.linearizable(replica) if fresh else replica.register
 
 
+def just_before(repository: RepoId) -> str:
+    """Returns a cursor for a page that begins with this ID. The cursor ends in the highest ASCII
+    character, so it sorts after the IDs that share its beginning."""
+    previous_character = chr(ord(repository[-1]) - 1)
+    return f"{repository[:-1]}{previous_character}\x7f"
+
+
 def _location(of: Register) -> Location:
     return Location(
-        of.repository, of.voters, of.position, of.exists, of.name, of.head, of.deleted_at_version
+        repository=of.repository,
+        voters=of.voters,
+        position=of.position,
+        exists=of.exists,
+        name=of.name,
+        head=of.head,
+        deleted_at_version=of.deleted_at_version,
     )

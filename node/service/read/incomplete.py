@@ -9,12 +9,10 @@ _COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}
 
 
 def unfinished_command(register: Register) -> str:
-    """Returns the name of the command that left an import or restore unfinished, or an empty
-    string."""
+    """Returns the command that left an import or restore unfinished, or an empty string."""
     for purpose, command in _COMMANDS.items():
-        if any(
-            RefName(prefix + purpose) in register.refs.folders for prefix in INCOMPLETE_PREFIXES
-        ):
+        folders = (RefName(prefix + purpose) for prefix in INCOMPLETE_PREFIXES)
+        if any(folder in register.refs.folders for folder in folders):
             return command
     return ""
 

@@ -59,26 +59,7 @@ class Inspector:
         }
         known = [status.committed for status in statuses.values() if status is not None]
         top = max(known, key=lambda position: position.version)
-        views = []
-        for node in voters:
-            status = statuses[node]
-            if status is None:
-                views.append(ReplicaView(node, "offline", None))
-                continue
-            doubt = status.accepted_change and status.accepted_base == status.committed
-            state = (
-                "current"
-                if status.committed == top and status.applied == top.version
-                else "lagging"
-            )
-            if status.committed.version == top.version and status.committed != top:
-                state = "divergent"
-            elif status.set_aside:
-                state = "set aside"
-            elif state == "current" and doubt:
-                state = "in doubt"
-            views.append(ReplicaView(node, state, status.committed, status.applied))
-        return views
+        return [_view(node, statuses[node], top) for node in voters]
 
     async def _status_of(self, peer: NodeId, repository: RepoId) -> Status | None:
         if peer in self._cluster.peers.silent:
@@ -105,12 +86,9 @@ class Inspector:
         Used for requests about several repositories, which cannot be forwarded."""
         locator = self._cluster.locator
         found = await locator.find(repository)
-        question = History(
-            repository,
-            since if earlier else max(since, found.deleted_at_version),
-            limit,
-            with_packs=False,
-        )
+        if not earlier:
+            since = max(since, found.deleted_at_version)
+        question = History(repository, since, limit, with_packs=False)
         for voter in locator.ranked(repository, found.voters.others(self._config.me)):
             with suppress(TransportError):
                 return (await self._cluster.peers.request(voter, question, timeout_s=2.0)).entries
@@ -119,6 +97,22 @@ class Inspector:
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._replicas.get(name.key)
         await replica.write_out()
-        return await self._storage.store.reader.size_bytes(
-            replica.applied_register.name or str(name)
-        )
+        folder = replica.applied_register.name or str(name)
+        return await self._storage.store.reader.size_bytes(folder)
+
+
+def _view(node: NodeId, status: Status | None, top: Position) -> ReplicaView:
+    """Compares a voter's status with ``top``, the highest committed position."""
+    if status is None:
+        return ReplicaView(node, "offline", None)
+    if status.committed.version == top.version and status.committed != top:
+        state = "divergent"
+    elif status.set_aside:
+        state = "set aside"
+    elif status.committed != top or status.applied != top.version:
+        state = "lagging"
+    elif status.accepted_change and status.accepted_base == status.committed:
+        state = "in doubt"
+    else:
+        state = "current"
+    return ReplicaView(node, state, status.committed, status.applied)

@@ -132,16 +132,12 @@ class Reads:
         def expire() -> None:
             nonlocal timer
             replica = self._replicas.peek(name.key)
-            if (
-                not replica
-                or replica.may_be_outdated
-                or self._majority.has_answered(replica.voters, began_at)
-            ):
+            if not replica or replica.may_be_outdated:
                 return
-            delay_s = ROUND_TRIPS * self._peers.heartbeats.slowest_round_trip_s(
-                replica.voters.nodes
-            )
-            left_s = began_at + delay_s - self._clock.now()
+            if self._majority.has_answered(replica.voters, began_at):
+                return
+            round_trip_s = self._peers.heartbeats.slowest_round_trip_s(replica.voters.nodes)
+            left_s = began_at + ROUND_TRIPS * round_trip_s - self._clock.now()
             if left_s > 0:
                 timer = asyncio.get_running_loop().call_later(left_s + silent_s, expire)
             else:
@@ -166,14 +162,11 @@ class Reads:
         if not isinstance(name, Resolved):
             return await self._patiently(name, read)
         self._replicas.check()
-        if (
-            name.unconfirmed
-            and consistency is Consistency.LOCAL
-            and self._catalog.loaded
-            and not at_least
-        ):
+        may_be_stale = consistency is Consistency.LOCAL and not at_least
+        if name.unconfirmed and may_be_stale and self._catalog.loaded:
             name = replace(name, unconfirmed=False)
         await self._confirm(name)
+
         try:
             register = await self._patiently(name, read)
         except RepositoryAbsent:
@@ -218,14 +211,14 @@ class Reads:
         try:
             if replica.applied >= at_least and self._needs_no_question(replica, consistency):
                 return _existing(name, await self._reader.local(replica))
-            read = (
-                self._reader.linearizable
-                if consistency is Consistency.LINEARIZABLE
-                else self._reader.local
-            )
-            if isinstance(consistency, Bounded):
+
+            if consistency is Consistency.LINEARIZABLE:
+                read = self._reader.linearizable
+            elif isinstance(consistency, Bounded):
                 read = self._reader.confirm
                 consistency.age_s = 0.0
+            else:
+                read = self._reader.local
             async with self.limiter.turn(name.key, client):
                 # The replica may have been closed during the wait.
                 replica = await self._replicas.get(name.key)
@@ -235,12 +228,11 @@ class Reads:
             raise
 
     def _needs_no_question(self, replica: ReplicaHost, consistency: ReadConsistency) -> bool:
-        if (
-            isinstance(consistency, Bounded)
-            and (age_s := self._reader.age_s(replica, consistency.max_age_s)) is not None
-        ):
-            consistency.age_s = age_s
-            return True
+        if isinstance(consistency, Bounded):
+            age_s = self._reader.age_s(replica, consistency.max_age_s)
+            if age_s is not None:
+                consistency.age_s = age_s
+                return True
         return consistency is Consistency.LOCAL
 
     async def _check_exists(
@@ -250,9 +242,9 @@ class Reads:
         linearizable = not self._needs_no_question(replica, consistency)
         if not (replica.votes or (replica.has_copy and self._catalog.keeps_read_replica(name.key))):
             at = await self._locator.find(name.key, fresh=linearizable)
-            return _existing(
-                name, Register(name.key, at.voters, at.position, at.exists, at.name, at.head)
-            )
+            located = Register(name.key, at.voters, at.position, at.exists, at.name, at.head)
+            return _existing(name, located)
+
         try:
             if linearizable:
                 self._reader.check(replica)

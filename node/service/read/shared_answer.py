@@ -101,7 +101,12 @@ class SharedAnswer:
         self._read_on = asyncio.Event()
 
     def __repr__(self) -> str:
-        state = "failed" if self._failure else "ended" if self.ended else "under way"
+        if self._failure:
+            state = "failed"
+        elif self.ended:
+            state = "ended"
+        else:
+            state = "under way"
         return (
             f"<SharedAnswer {state}: {self._end} bytes, {self.stored} stored, "
             f"{len(self.readers)} readers>"
@@ -175,7 +180,10 @@ class SharedAnswer:
         """Discards the chunks that all readers have received.
         Data in the spool is kept until the last reader has left."""
         reached = min((reader.at for reader in self.readers), default=self._end)
-        while self._pieces and self._pieces[0][0] + len(self._pieces[0][1]) <= reached:
+        while self._pieces:
+            offset, piece = self._pieces[0]
+            if offset + len(piece) > reached:
+                break
             del self._pieces[0]
 
     @property
@@ -217,8 +225,9 @@ class SharedAnswer:
             if at < self.stored:
                 return await self._spool.read(at, min(READ_BYTES, self.stored - at))
             if at < self._end:
-                begins, piece = self._pieces[bisect_right(self._pieces, at, key=itemgetter(0)) - 1]
-                return piece[at - begins :]
+                index = bisect_right(self._pieces, at, key=itemgetter(0)) - 1
+                offset, piece = self._pieces[index]
+                return piece[at - offset :]
             if self.ended:
                 return b""
             try:
@@ -265,8 +274,7 @@ class AnswerReader:
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
         """A decaying sum of the bytes read, in which recent reads count most."""
         self._held_since: float | None = clock.now()
-        """When the reader received its current piece, or ``None`` while it waits for the next
-        one."""
+        """When the reader received its current piece, or ``None`` while it waits for the next."""
         self._gave_way = False
         answer.shared = answer.shared or bool(answer.readers)
         answer.readers.add(self)
@@ -277,7 +285,8 @@ class AnswerReader:
     async def __anext__(self) -> bytes | Stored | Waiting:
         if self._gave_way:
             raise TooSlow("the client read too slowly while other fetches were waiting")
-        self._behind_s, self._lately_bytes = self.behind_s, self.bytes_per_s * LATELY_S
+        self._behind_s = self.behind_s
+        self._lately_bytes = self.bytes_per_s * LATELY_S
         self._held_since = None
         piece = await self._answer.read(self.at)
         self._held_since = self._clock.now()

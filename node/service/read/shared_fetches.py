@@ -108,9 +108,8 @@ class Turns:
             return
         now = self._clock.now()
         waited_s = now - max(self._waiting[0].since, self._dropped_at)
-        if answer.drop_slow_readers(
-            min(PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S), QUICK_BYTES_PER_S)
-        ):
+        required_bytes_per_s = PACE_BYTES_PER_S * (1 + waited_s / STRICTER_S)
+        if answer.drop_slow_readers(min(required_bytes_per_s, QUICK_BYTES_PER_S)):
             self._dropped_at = now
 
     @asynccontextmanager
@@ -138,6 +137,7 @@ class Turns:
             client = _lightest(answer, self._held)
             self._held[client] += 1
             return client
+
         turn: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         waiter = _WaitingAnswer(answer, turn, self._clock.now())
         self._waiting.append(waiter)
@@ -220,23 +220,20 @@ class Fetches:
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
             doubt("a client repeated its request")
+
         if answer is None or not answer.open:
-            answer = self._answers[key] = SharedAnswer(
-                key, self._store.spool(), self._clock, self._turns.before
-            )
+            answer = SharedAnswer(key, self._store.spool(), self._clock, self._turns.before)
+            self._answers[key] = answer
             answer.shared = lately
             self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
+
         answer.clients.add(client)
         timer = self._kept.pop(answer, None)
         if timer is not None:
             timer.cancel()
         self._requested_at[key] = self._clock.now()
-        return AnswerReader(
-            answer,
-            self._clock,
-            self._left,
-            partial(doubt, "a client hung up in the middle of an answer"),
-        )
+        hung_up = partial(doubt, "a client hung up in the middle of an answer")
+        return AnswerReader(answer, self._clock, self._left, hung_up)
 
     async def close(self) -> None:
         """Called after the front end has stopped, when no readers are left."""
@@ -295,18 +292,25 @@ class Fetches:
         that have no readers. If that is not enough, it drops answers whose readers are all too
         slow."""
         spare_bytes = self._store.free_bytes() - self._free_bytes_min
-        if spare_bytes < size or (not answer.shared and answer.stored + size > ALONE_BYTES_MAX):
+        if spare_bytes < size:
             return False
+        if not answer.shared and answer.stored + size > ALONE_BYTES_MAX:
+            return False
+
         while self._stored + size > STORED_BYTES_MAX:
             if self._kept:
                 self._drop(next(iter(self._kept)))
-            elif stalled := next(
-                (each for each in self._alive if each.stalled and each is not answer), None
-            ):
+            elif stalled := self._stalled_besides(answer):
                 stalled.drop_slow_readers()
             else:
                 return False
         return True
+
+    def _stalled_besides(self, answer: SharedAnswer) -> SharedAnswer | None:
+        for other in self._alive:
+            if other.stalled and other is not answer:
+                return other
+        return None
 
     @property
     def _stored(self) -> int:

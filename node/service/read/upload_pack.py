@@ -68,10 +68,10 @@ class FetchService:
         )
         return self.shared.fetch(
             key,
-            lambda: self._pieces(register, wanted),
-            lambda sign: self._read_repair.doubt(register, sign),
-            client,
-            lambda: self._read_repair.settled(repository),
+            make=lambda: self._pieces(register, wanted),
+            doubt=lambda sign: self._read_repair.doubt(register, sign),
+            client=client,
+            ready=lambda: self._read_repair.settled(repository),
         )
 
     async def _pieces(
@@ -86,10 +86,10 @@ class FetchService:
                 "or ask another node"
             )
         await self._read_repair.ensure_intact(register)
+
         for run in range(1, RUNS_MAX + 1):
-            if (
-                await self._replicas.get(register.repository)
-            ).register.deleted_at_version > register.position.version:
+            replica = await self._replicas.get(register.repository)
+            if replica.register.deleted_at_version > register.position.version:
                 raise RepositoryAbsent(
                     f"repository {register.name} was deleted while this fetch waited"
                 )
@@ -103,10 +103,8 @@ class FetchService:
                     piece = await anext(pieces, b"")
                     # git sends corrupt bytes without noticing.
                     await self._read_repair.ensure_intact(register)
-                    if (
-                        run == RUNS_MAX
-                        or self._read_repair.repair_number(register.repository) == repairs
-                    ):
+                    was_repaired = self._read_repair.repair_number(register.repository) != repairs
+                    if run == RUNS_MAX or not was_repaired:
                         begun = True
                         while piece:
                             yield piece
@@ -114,16 +112,15 @@ class FetchService:
                         return
             except RepositoryAbsent as absent:
                 # The folder has just vanished, or the repository was deleted.
-                if run == RUNS_MAX or not await self._read_repair.failed(
-                    register, f"not a git repository: {absent}", repairs
-                ):
+                sign = f"not a git repository: {absent}"
+                if run == RUNS_MAX or not await self._read_repair.failed(register, sign, repairs):
                     raise
             except FetchFailed as broke:
                 if begun:
                     self._read_repair.doubt(register, str(broke))
                     raise
-                # Each attempt found damage, so the request did not cause the failure.
                 if run == RUNS_MAX:
+                    # Each attempt found damage, so the request did not cause the failure.
                     raise FetchFailed(str(broke), broke.answer) from broke
                 if not await self._read_repair.failed(register, str(broke), repairs):
                     raise

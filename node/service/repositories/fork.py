@@ -217,15 +217,13 @@ class Forks:
         since = fork.deleted_at_version
         head = None
         finished = False
-        while since < fork.position.version and (
-            page := await self._storage.journal.history(name.key, since, 16)
-        ):
-            for request in (
-                each
-                for entry in page
-                if entry.change.kind not in MAINTENANCE
-                for each in entry.change.requests
-            ):
+        while since < fork.position.version:
+            page = await self._storage.journal.history(name.key, since, 16)
+            if not page:
+                break
+            changes = (entry.change for entry in page if entry.change.kind not in MAINTENANCE)
+            requests = (request for change in changes for request in change.requests)
+            for request in requests:
                 is_collection_piece = (
                     request.actor == SYSTEM and request.packs and not request.updates
                 )

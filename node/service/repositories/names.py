@@ -179,9 +179,8 @@ class NameService:
         home = catalog.home_of(parent.repository) if parent else home
         home = "" if home == self._cluster.nodes.home else home
         if parent and former and former.state not in ("live", "abandoned"):
-            reuse = (
-                await self._cluster.locator.find(catalog.id_of(name.key))
-            ).voters.nodes == parent.voters.nodes
+            location = await self._cluster.locator.find(catalog.id_of(name.key))
+            reuse = location.voters.nodes == parent.voters.nodes
         unused = await self._unused(name) if writer else None
 
         def is_free_for(access: AccessState, account: str) -> bool:
@@ -214,13 +213,12 @@ class NameService:
             placed_by = catalog.placement_id(
                 parent.repository if parent else catalog.id_of(name.key)
             )
-            voters = (
-                catalog.founders
-                if not catalog.complete
-                else parent.voters
-                if parent
-                else catalog.place(placed_by, home)
-            )
+            if not catalog.complete:
+                voters = catalog.founders
+            elif parent:
+                voters = parent.voters
+            else:
+                voters = catalog.place(placed_by, home)
             listing = Listing(
                 voters.nodes,
                 placed_by=placed_by if parent or name.key in access.lists.entries else "",
@@ -347,9 +345,8 @@ class NameService:
         )
         for each in (name for present in owners for name in access.names_of(present)):
             if right_to_record(self._access.state, who, RepoId(f"{each}/")) >= Right.ADMIN:
-                ids = sorted({*found, *catalog.index.having(Kind.TRASH_OWNER, each, after, limit)})[
-                    :limit
-                ]
+                trashed = catalog.index.having(Kind.TRASH_OWNER, each, after, limit)
+                ids = sorted({*found, *trashed})[:limit]
                 found = {
                     key: listing for key in ids if (listing := found.get(key) or catalog.get(key))
                 }
@@ -464,7 +461,8 @@ class NameService:
     ) -> Outcome | None:
         """Writes and finishes a transition.
         If another node finishes it first, returns the outcome of the write instead."""
-        made, changes = Followed({}), list[SettingChange]()
+        made = Followed({})
+        changes = list[SettingChange]()
 
         def tags(access: AccessState) -> Tags:
             nonlocal made
@@ -498,8 +496,11 @@ class NameService:
         """Returns the outcome of an earlier request with this key, so that a retry cannot affect a
         newer repository."""
         repository = self._catalog.id_of(name.key)
+        if key is None:
+            return None
         for _ in range(NAMESAKES_MAX):
-            if key is None or (listing := self._catalog.get(repository)) is None:
+            listing = self._catalog.get(repository)
+            if listing is None:
                 break
             # The list may be ahead of this node's copy.
             if listing.last and listing.last.key == key:

@@ -145,24 +145,32 @@ class OwnerRenames:
         Repositories come first, because their new URLs work only afterwards."""
 
         def has_time() -> bool:
-            return self._env.clock.now() < ends_at or not (
-                progress.renamed or progress.steps or progress.problems
-            )
+            has_begun = progress.renamed or progress.steps or progress.problems
+            return self._env.clock.now() < ends_at or not has_begun
 
         after = ""
-        while has_time() and (page := self._live(former, after)):
-            await asyncio.gather(
-                *(self._move(repository, progress, actor, admit) for _, repository in page)
-            )
+        while has_time():
+            page = self._live(former, after)
+            if not page:
+                break
+            moves = (self._move(repository, progress, actor, admit) for _, repository in page)
+            await asyncio.gather(*moves)
             after = page[-1][0]
-        while has_time() and await self._writer.change(
-            actor, lambda now: owner_edits.mentions_replaced(now, former), admit
-        ):
+
+        while has_time():
+            changed = await self._writer.change(
+                actor, lambda now: owner_edits.mentions_replaced(now, former), admit
+            )
+            if not changed:
+                break
             progress.steps += 1
-        while has_time() and (trashed := self._trashed(former)):
-            if not await self._transitions.change(
-                actor, partial(owner_edits.trash_moved, repositories=trashed), admit
-            ):
+
+        while has_time():
+            trashed = self._trashed(former)
+            if not trashed:
+                break
+            edit = partial(owner_edits.trash_moved, repositories=trashed)
+            if not await self._transitions.change(actor, edit, admit):
                 break
             progress.steps += 1
             progress.repositories += len(trashed)

@@ -25,6 +25,7 @@ from node.protocol.recovery.snapshot import Snapshot
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
+from node.service.read.directory import just_before
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.snapshot_reports import LISTED, Copy, CopyPage, Signers
 from node.service.write.request import WriteRequest, always
@@ -98,12 +99,13 @@ class NodeSnapshots:
     async def _rows(self, ids: Sequence[RepoId]) -> dict[RepoId, Held]:
         """Returns the journal rows in the range that ``ids`` spans. ``ids`` must be sorted."""
         rows = dict[RepoId, Held]()
-        after = f"{ids[0][:-1]}{chr(ord(ids[0][-1]) - 1)}\x7f" if ids else ""
-        while (
-            ids
-            and after < ids[-1]
-            and (page := await self._storage.journal.held(after, COPIES_PAGE))
-        ):
+        if not ids:
+            return rows
+        after = just_before(ids[0])
+        while after < ids[-1]:
+            page = await self._storage.journal.held(after, COPIES_PAGE)
+            if not page:
+                break
             rows.update((row.repository, row) for row in page)
             after = page[-1].repository
         return rows
@@ -212,9 +214,8 @@ class NodeSnapshots:
         """Streams a pack and its index.
         A failure truncates the stream, and the client detects this by size and checksum."""
         store = self._storage.store
-        inline = next(iter(store.inline([pack])), None) or await self._storage.journal.inline_pack(
-            pack
-        )
+        in_memory = next(iter(store.inline([pack])), None)
+        inline = in_memory or await self._storage.journal.inline_pack(pack)
         if inline:
             yield inline.pack + inline.index
             return

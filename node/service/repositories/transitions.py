@@ -91,8 +91,9 @@ class Transitions:
         """Finishes the pending transition.
         Returns the outcome, or ``None`` if another node was first. Raises ``NodeError``."""
         listing = self._catalog.get(repository)
-        if listing is None or not listing.pending or (step := listing.last) is None:
+        if listing is None or not listing.pending or listing.last is None:
             return None
+        step = listing.last
         label = Label(self._catalog.version, Event(step.action, listing.name, step.previous).text)
         erases = step.action == "erased"
         request = replace(self._request(step), label=label, key=None if erases else step.key)

@@ -62,35 +62,33 @@ class ClientPushes:
         Over HTTP, its outcome also accounts for the other copies that git may have sent (D1)."""
         if request.arrival is None:
             return await self._push(request, by)
+        push = partial(self._push, request, by)
         with request.wait.on("the other nodes"):
-            return await self._writes.repeats.once(
-                request.arrival, partial(self._push, request, by)
-            )
+            return await self._writes.repeats.once(request.arrival, push)
 
     async def _push(self, request: PushRequest, by: Credential) -> Outcome:
         name = request.name
         who = await self._access.require(by, Right.WRITE, name.key)
         client = ClientPusher(self._access, self._protector, request, by, who)
-        if (
-            isinstance(name, Resolved)
-            and name.outpost
-            and self._journal.levels.current.allows(Feature.ACCESS_VERSIONS)
-        ):
+        is_at_outpost = isinstance(name, Resolved) and name.outpost
+        if is_at_outpost and self._journal.levels.current.allows(Feature.ACCESS_VERSIONS):
             # There must be no await between the access check and this line.
             client.access_version = self._catalog.version
+
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
+
         admit = partial(self._access.require, by, Right.ADMIN)
-        restorer = RestorePusher(self._protector, name, await admit(), admit)
+        admin = await admit()
+        restorer = RestorePusher(self._protector, name, admin, admit)
         restorer.access_version = client.access_version
         restorer.may_lack_files = client.may_lack_files
         return await self._pushes.run(request, restorer)
 
     async def push_release(self, request: PushRequest, by: Credential) -> Outcome:
         who = await self._access.require(by, Right.WRITE, request.name.key)
-        return await self._pushes.run(
-            request, ReleasePusher(self._access, self._protector, request, by, who)
-        )
+        pusher = ReleasePusher(self._access, self._protector, request, by, who)
+        return await self._pushes.run(request, pusher)
 
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip
@@ -100,32 +98,24 @@ class ClientPushes:
         seen = None
 
         async def admit() -> None:
-            if (
-                self._protector.required_of_head(
-                    name, now := await self._protector.admit_head(name, by)
-                )
-                != contexts
-            ):
-                raise AccessRefused(
-                    Decision(
-                        Ruling.FORBIDDEN, now, "the protection rules have just changed: try again"
-                    )
-                )
+            who_now = await self._protector.admit_head(name, by)
+            if self._protector.required_of_head(name, who_now) != contexts:
+                changed = "the protection rules have just changed: try again"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, who_now, changed))
 
         if contexts:
             seen = await self._reads.read(name, Consistency.LINEARIZABLE)
             if head not in seen.refs:
                 return _rejected(f"{head} is not a branch here: push it first")
             required = Requirement(seen.refs[head].oid, contexts)
-            if head != seen.head and (
-                reason := await self._protector.refuses_head(name, head, required)
-            ):
-                return _rejected(f"the default branch is {reason}")
+            if head != seen.head:
+                reason = await self._protector.refuses_head(name, head, required)
+                if reason:
+                    return _rejected(f"the default branch is {reason}")
+
         outcome = await self._writes.point_head(name, head, who.name, admit, seen)
-        if outcome.kind is OutcomeKind.REJECTED and outcome.code in (
-            Reason.REF_MOVED,
-            Reason.GC_BEGAN,
-        ):
+        is_rejected = outcome.kind is OutcomeKind.REJECTED
+        if is_rejected and outcome.code in (Reason.REF_MOVED, Reason.GC_BEGAN):
             return outcome.with_reason(
                 "the repository changed while the statuses were checked: try again"
             )
@@ -140,7 +130,8 @@ class ReleasePusher(ClientPusher):
     """Pushes a release with its new tag, so that neither exists alone.
     Protection and ``pre_receive`` see only the tag."""
 
-    obeys_quotas = shows_options = False
+    obeys_quotas = False
+    shows_options = False
     select = Pusher.select  # the node has built the commands, so they may name hidden refs
 
     async def protect(
@@ -168,18 +159,17 @@ class RestorePusher(Pusher):
     def select(
         self, commands: Sequence[Command], level: int
     ) -> tuple[Sequence[RefUpdate], Refusals]:
-        reason = feature_of([command.ref for command in commands]).refusal(
-            "restoring statuses and releases", level
-        )
-        if not reason and not all(
-            is_metadata(command.ref) and command.old == ZERO_OID for command in commands
-        ):
+        feature = feature_of([command.ref for command in commands])
+        reason = feature.refusal("restoring statuses and releases", level)
+        if not reason and not all(map(_creates_metadata, commands)):
             reason = (
                 f"a push with the option {RESTORE_OPTION.decode()} may only create refs below "
                 f"{METADATA_PREFIX}"
             )
-        return (
-            ((), {RefName(command.ref): reason for command in commands})
-            if reason
-            else super().select(commands, level)
-        )
+        if reason:
+            return (), {RefName(command.ref): reason for command in commands}
+        return super().select(commands, level)
+
+
+def _creates_metadata(command: Command) -> bool:
+    return is_metadata(command.ref) and command.old == ZERO_OID

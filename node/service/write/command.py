@@ -86,8 +86,7 @@ class PushRequest:
 def select(
     commands: Sequence[Command], level: int, *, client: bool = True
 ) -> tuple[Sequence[RefUpdate], Refusals]:
-    """Returns the commands that are valid at this cluster level, and the reason for each refused
-    command."""
+    """Returns the commands that are valid at this cluster level, and why the others are refused."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
     refusals: Refusals = {}
@@ -100,7 +99,8 @@ def select(
         else:
             try:
                 if client and ref.startswith(NODE_PREFIXES):
-                    (check_deletable_ref if command.deletes else check_writable_ref)(ref)
+                    check = check_deletable_ref if command.deletes else check_writable_ref
+                    check(ref)
                 update = RefUpdate(ref, command.old, command.new)
                 check_ref_level(ref, level)
             except NameRefused as error:

@@ -51,6 +51,7 @@ async def find_identical(journal: Journal, register: Register, key: str) -> Iden
     first = await journal.find_key(repository, key)
     if first is None or first.change.position.version > newest:
         return None
+
     found = _including(None, first, key)
     since = max(since, first.change.position.version)
     async for entry in _history(journal, repository, since, newest):

@@ -59,6 +59,7 @@ async def lacking_files(
     pointers = await quarantine.pointers(with_git=with_git)
     if not pointers:
         return set()
+
     register = (await replicas.get(name.key)).register
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
@@ -66,6 +67,7 @@ async def lacking_files(
     lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
     if not lacking:
         return set()
+
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)
     files = {file for oid, file in lacking.items() if oid not in known}
@@ -94,6 +96,7 @@ def warning(files: Collection[Digest], name: RepositoryName) -> str:
 
 
 def _subject(files: Collection[Digest]) -> str:
-    return f"large file {min(files)[:10]} " + (
-        f"and {len(files) - 1:,} more were" if len(files) > 1 else "was"
-    )
+    first = f"large file {min(files)[:10]}"
+    if len(files) > 1:
+        return f"{first} and {len(files) - 1:,} more were"
+    return f"{first} was"

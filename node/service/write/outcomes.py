@@ -73,9 +73,8 @@ class Outcomes:
                 return False
         if earlier:
             return True
-        return await self._records.follows(
-            record, (await self._replicas.get(record.repository)).register.deleted_at_version
-        )
+        replica = await self._replicas.get(record.repository)
+        return await self._records.follows(record, replica.register.deleted_at_version)
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         """Resolves an ``unknown`` outcome, given the transaction's base. This works even if no node
@@ -91,14 +90,14 @@ class Outcomes:
         async def counts(record: TransactionRecord) -> bool:
             return record.repository == base.repository or await self._shown(by, record)
 
-        on = (
-            SELF if base.repository == ACCESS_REPOSITORY.key else base.repository
-        )  # every account may write its tokens to ``ACCESS_REPOSITORY``
+        # Every account may write its tokens to ``ACCESS_REPOSITORY``.
+        on = SELF if base.repository == ACCESS_REPOSITORY.key else base.repository
         decision = await self._access.decide(by, Right.READ, on)
         if decision.answer is Ruling.UNKNOWN:
             raise AccessRefused(decision)
         if decision.answer is not Ruling.ALLOWED:
             return None
+
         await require_local(base.repository)
         async with self._limiter.turn(base.repository, client_of(decision.who.name)):
             known = await self._records.find(txn, counts)
@@ -106,15 +105,13 @@ class Outcomes:
                 known.outcome is OutcomeKind.UNKNOWN and known.repository == base.repository
             ):
                 replica = await self._replicas.get(base.repository)
-                fate = await self._settling.fate(
-                    replica, txn, base.version, may_settle=await self._may_write(by, on)
-                )
+                may_settle = await self._may_write(by, on)
+                fate = await self._settling.fate(replica, txn, base.version, may_settle=may_settle)
                 return await self._checked(txn, base, fate, counts)
-        return (
-            _bare(txn, base, known.outcome, position=known.position)
-            if known.repository == base.repository
-            else None
-        )
+
+        if known.repository != base.repository:
+            return None
+        return _bare(txn, base, known.outcome, position=known.position)
 
     async def _may_write(self, by: Credential, on: Name) -> bool:
         """Whether the client has the WRITE or ADMIN right.
@@ -134,9 +131,10 @@ class Outcomes:
             return _bare(txn, base, fate.kind, reason=fate.reason)
         found = await self._journal.find(txn) if fate.kind is OutcomeKind.ABORTED else None
         if found is not None and await counts(from_history(txn, *found)):
-            if found[0] != base.repository:
+            repository, entry = found
+            if repository != base.repository:
                 return None
-            fate = Fate(OutcomeKind.COMMITTED, "found in history", found[1].change.position)
+            fate = Fate(OutcomeKind.COMMITTED, "found in history", entry.change.position)
         return _bare(txn, base, fate.kind, position=fate.position, settled_by=fate.reason)
 
 
@@ -150,5 +148,14 @@ def _bare(
     settled_by: str = "",
 ) -> TransactionRecord:
     return TransactionRecord(
-        txn, base.repository, "", NodeId(""), "", 0, kind, reason, position, settled_by=settled_by
+        txn=txn,
+        repository=base.repository,
+        kind="",
+        node=NodeId(""),
+        actor="",
+        submitted_at_ms=0,
+        outcome=kind,
+        reason=reason,
+        position=position,
+        settled_by=settled_by,
     )

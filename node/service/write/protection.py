@@ -65,8 +65,7 @@ class StatusCheck(Protocol):
 
 
 class ProtectionVerdict(NamedTuple):
-    """The result of the protection check: the refused refs, and the state that the check relied
-    on."""
+    """The refs that the protection check has refused, and the state that it relied on."""
 
     refusals: Refusals
     grounds: object
@@ -133,11 +132,10 @@ class Protector:
         """Applies the protection rules, then runs the hook with the push's ``options``, and passes
         its output to ``say``. If the rules refuse a ref, they are reloaded and applied again,
         because they may just have changed."""
-        judged = (
-            ProtectionVerdict({}, None, None)
-            if self._open
-            else await self._by_rules(name, who, updates, quarantine, revalidation)
-        )
+        if self._open:
+            judged = ProtectionVerdict({}, None, None)
+        else:
+            judged = await self._by_rules(name, who, updates, quarantine, revalidation)
         if judged.refusals:
             if not await self._access.try_refresh():
                 reason = "this node cannot confirm the protection rules with its peers: push again"
@@ -148,19 +146,27 @@ class Protector:
                 await revalidation.moved()
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
             _require_readable(inherited(self._access.state, name.key), who)
+
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
             judged.refusals.update(await self._held(name.outpost, updates))
+
         left = [update for update in updates if update.ref not in judged.refusals]
         if all(update.deletes and update.ref.startswith(TEMPORARY_PREFIXES) for update in left):
             # Skip the hook: if it forbade deleting these refs, an import or restore could never
             # finish.
             return judged
-        if self._program and (
-            reason := await self._by_program(
-                name, who, say, left, quarantine, revalidation, options
+        if self._program:
+            reason = await self._by_program(
+                name=name,
+                who=who,
+                say=say,
+                updates=left,
+                quarantine=quarantine,
+                revalidation=revalidation,
+                options=options,
             )
-        ):
-            judged.refusals.update(dict.fromkeys((update.ref for update in left), reason))
+            if reason:
+                judged.refusals.update({update.ref: reason for update in left})
         return judged
 
     async def admit_head(self, name: RepositoryName, by: Credential) -> Who:
@@ -196,19 +202,19 @@ class Protector:
         history = await self._journal.history(
             register.repository, register.deleted_at_version, CREATION_WITHIN
         )
-        keys = (
-            each.change.requests[0].key or ""
-            for each in history
-            if each.change.kind is ChangeKind.CREATE
-        )
-        return next(keys, "").startswith(RESTORE_KEY_PREFIX)
+        for entry in history:
+            if entry.change.kind is ChangeKind.CREATE:
+                key = entry.change.requests[0].key or ""
+                return key.startswith(RESTORE_KEY_PREFIX)
+        return False
 
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
         return required_of_head(self._access.state, who, name.key)
 
     async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:
         """Returns why the branch lacks the statuses of a default branch, or an empty string."""
-        return (await self._statuses.unmet(name.key, {head: required})).get(head, "")
+        refusals = await self._statuses.unmet(name.key, {head: required})
+        return refusals.get(head, "")
 
     async def _held(self, outpost: Outpost, updates: Sequence[RefUpdate]) -> Refusals:
         refs = (await self._replicas.get(outpost.id)).applied_register.refs
@@ -232,25 +238,25 @@ class Protector:
         revalidation: Revalidation,
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
-        may_be_exempt = inherited(self._access.state, name.key).rules and mentions_restore(
-            updates, register.refs
-        )
+        owner_rules = inherited(self._access.state, name.key).rules
+        may_be_exempt = owner_rules and mentions_restore(updates, register.refs)
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
         head = register.head
         grounds = self.grounds(name, who)
         judge = partial(
             refused,
-            self._access.state,
-            who,
-            name.key,
-            head,
-            updates,
-            register.refs,
+            access=self._access.state,
+            who=who,
+            repository=name.key,
+            head=head,
+            updates=updates,
+            refs=register.refs,
             from_backup=from_backup,
         )
         # The time to match patterns grows with the length of the names.
         characters = "".join(update.ref for update in updates)
         found, if_rewound, contexts = await offloaded(characters, judge)
+
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
             descends = await quarantine.descends(update.old, update.new)
@@ -259,21 +265,29 @@ class Protector:
             if not descends:
                 stale = Reason.REF_MOVED.sentence(note=revalidation.lag_note)
                 found[update.ref] = stale if descends is None else if_rewound[update.ref]
-        found |= dict.fromkeys((update.ref for update in doubtful[REWINDS_MAX:]), _TOO_MANY)
-        if contexts and (
-            gated := [
-                update for update in updates if update.ref in contexts and update.ref not in found
-            ]
-        ):
-            required = {
-                each.ref: Requirement(each.peeled or each.new, contexts[each.ref])
-                for each in gated[:REWINDS_MAX]
-            }
-            found |= await self._statuses.unmet(
-                self._access.state.lists.home_id(name.key), required
-            )
-            found |= dict.fromkeys((update.ref for update in gated[REWINDS_MAX:]), _TOO_MANY)
+        found |= {update.ref: _TOO_MANY for update in doubtful[REWINDS_MAX:]}
+
+        if contexts:
+            gated = [each for each in updates if each.ref in contexts and each.ref not in found]
+            found |= await self._by_statuses(name, gated, contexts)
         return ProtectionVerdict(found, grounds, head)
+
+    async def _by_statuses(
+        self,
+        name: RepositoryName,
+        updates: Sequence[RefUpdate],
+        contexts: Mapping[RefName, Sequence[RequiredStatus]],
+    ) -> Refusals:
+        """Refuses the updates whose commits lack a status that ``contexts`` requires."""
+        if not updates:
+            return {}
+        required = {
+            update.ref: Requirement(update.peeled or update.new, contexts[update.ref])
+            for update in updates[:REWINDS_MAX]
+        }
+        home = self._access.state.lists.home_id(name.key)
+        unmet = await self._statuses.unmet(home, required)
+        return unmet | {update.ref: _TOO_MANY for update in updates[REWINDS_MAX:]}
 
     async def _by_program(
         self,
@@ -285,10 +299,11 @@ class Protector:
         revalidation: Revalidation,
         options: Sequence[bytes],
     ) -> str:
-        if not await self._here(name) and not (
-            await revalidation.moved() and await self._here(name)
-        ):
-            return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
+        if not await self._here(name):
+            has_caught_up = await revalidation.moved()
+            if not has_caught_up or not await self._here(name):
+                return Reason.REPOSITORY_ABSENT.sentence(note=revalidation.lag_note)
+
         assert self._program is not None
         replica = await self._replicas.get(name.key)
         # The program reads refs from disk, so they must be written first (F2).
@@ -310,10 +325,11 @@ def _option_variables(options: Sequence[bytes]) -> dict[str, str]:
     """Returns the variables in which git's hook finds the push options. The parser has limited
     their number and size. As in git, an option loses one final newline, and ends at a NUL, which a
     variable cannot hold. All other bytes are kept."""
-    texts = (os.fsdecode(each.removesuffix(b"\n").partition(b"\0")[0]) for each in options)
-    return {"GIT_PUSH_OPTION_COUNT": str(len(options))} | {
-        f"GIT_PUSH_OPTION_{at}": text for at, text in enumerate(texts)
-    }
+    variables = {"GIT_PUSH_OPTION_COUNT": str(len(options))}
+    for number, option in enumerate(options):
+        value = option.removesuffix(b"\n").partition(b"\0")[0]
+        variables[f"GIT_PUSH_OPTION_{number}"] = os.fsdecode(value)
+    return variables
 
 
 async def require_lift(access: Access, by: Credential, owners: Inherited, action: str) -> None:

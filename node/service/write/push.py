@@ -2,13 +2,15 @@
 independent of HTTP.
 
     select     remove bad names and duplicates                              ``command.py``
-    receive    git checks the pack in a quarantine                          ``storage/git/receive/quarantine.py``
-    examine    each new value exists, and its ref may point at it           ``storage/git/receive/ref_targets.py``
+    receive    git checks the pack in a quarantine                          ``quarantine.py``
+    examine    each new value exists, and its ref may point at it           ``ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
-    complete   during a GC, add needed objects that no ref reaches (K3)     ``storage/git/receive/completion.py``
+    complete   during a GC, add needed objects that no ref reaches (K3)     ``completion.py``
     point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
     submit     copy large packs to a quorum (O3), let the coordinator decide
+
+The modules for ``receive``, ``examine`` and ``complete`` are in ``storage/git/receive``.
 
 The ``Pusher`` says which refs the sender may name, and which rules and quotas apply to it.
 
@@ -99,8 +101,7 @@ class _Push:
     """Whether the repository has ever stored a large file.
     If so, LFS pointers must be checked (L4)."""
     may_use_garbage: bool = False
-    """Whether git may have validated the pack against objects that a garbage collection will
-    remove."""
+    """Whether git may have validated the pack against objects that a GC will remove."""
     lacking: Set[Digest] = frozenset()
     """The large files that the push points to, and that the repository lacks."""
 
@@ -151,9 +152,8 @@ class Pushes:
             Exceptions from ``request.pack`` propagate.
         """
         txn = request.txn or self._env.entropy.txn_id()
-        updates, refusals = pusher.select(
-            request.commands, self._storage.journal.levels.current.active
-        )
+        level = self._storage.journal.levels.current.active
+        updates, refusals = pusher.select(request.commands, level)
         if _nothing_left(request, updates, refusals):
             return _rejected(txn, refusals)
 
@@ -161,31 +161,35 @@ class Pushes:
         revalidation = Revalidation(
             self._reads, self._read_repair, request.name, replica.applied_register, request.wait
         )
-        object_format = (
-            updates[0].object_format if updates else ObjectFormat.of(request.stores or "")
-        )
+        if updates:
+            object_format = updates[0].object_format
+        else:
+            object_format = ObjectFormat.of(request.stores or "")
         push = _Push(
-            request,
-            pusher,
-            revalidation,
-            txn,
-            updates,
-            refusals,
-            Stopwatch("judge", 0.0),
-            object_format,
+            request=request,
+            pusher=pusher,
+            revalidation=revalidation,
+            txn=txn,
+            updates=updates,
+            refusals=refusals,
+            watch=Stopwatch("judge", 0.0),
+            object_format=object_format,
         )
+
         if await self._refuses_format(push):
             # This node may still have an earlier repository of the same name.
             await revalidation.moved()
             reason = await self._refuses_format(push)
             if reason:
                 return _rejected(txn, refusals | {update.ref: reason for update in updates}, reason)
+
         try:
             async with request.wait.interruptible("the check of its pack"):
                 quarantine = await self._receive(push)
         except PackRefused:
             await pusher.admit()  # recheck access: git's error reveals which objects exist
             raise
+
         async with quarantine:
             await pusher.admit()
             with request.wait.on("the check of its refs"):
@@ -213,7 +217,8 @@ class Pushes:
         register = (await self._replicas.get(name.key)).register
         if push.object_format is register.object_format:
             return ""
-        if (register.exists and not register.takes_any_format) or not push.pusher.may_choose_format:
+        is_fixed = register.exists and not register.takes_any_format
+        if is_fixed or not push.pusher.may_choose_format:
             return other_format(register.object_format, push.object_format)
         return Feature.SHA256.refusal("a SHA-256 repository", level)
 
@@ -226,10 +231,10 @@ class Pushes:
         push.watch.since = clock.now()
         if not whole:
             await push.revalidation.moved()
+
+        rest = None if whole else _Arriving(pack, push.watch, clock)
         try:
-            return await self._quarantine(
-                push, start, None if whole else _Arriving(pack, push.watch, clock)
-            )
+            return await self._quarantine(push, start, rest)
         except PackRefused as error:
             if not await push.revalidation.recover_from(str(error)):
                 raise type(error)(f"{error}{push.revalidation.lag_note}") from error
@@ -277,27 +282,27 @@ class Pushes:
             push.may_use_garbage = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
-        """Refuses each update whose new value is invalid, or which violates the protection
-        rules."""
+        """Refuses each update whose new value is invalid, or which violates a protection rule."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
         # With a note, the reason is uncertain, and loses its code.
         note = push.revalidation.lag_note
         refusals = {ref: reason + note if note else reason for ref, reason in faults.items()}
+
         if fitting or push.request.stores:
-            barred, _, push.head = await push.pusher.protect(fitting, quarantine, push.revalidation)
-            refusals |= barred
+            verdict = await push.pusher.protect(fitting, quarantine, push.revalidation)
+            push.head = verdict.head
+            refusals |= verdict.refusals
         push.updates = [update for update in fitting if update.ref not in refusals]
         push.refusals |= refusals
 
     async def _decide_within_quotas(self, push: _Push, quarantine: Quarantine) -> Outcome:
         """Reserves quota and submits the push.
         If the pack exceeds a quota, only the push's ref deletions are submitted."""
+        size_bytes = sum(map(size_of, quarantine.packs))
         try:
-            reservation = await self._quotas.reserve(
-                push.request.name.key, sum(map(size_of, quarantine.packs))
-            )
+            reservation = await self._quotas.reserve(push.request.name.key, size_bytes)
         except QuotaExceeded as error:
             push.refusals |= {
                 update.ref: str(error) for update in push.updates if not update.deletes
@@ -312,10 +317,13 @@ class Pushes:
             return await self._decide(push, quarantine)
 
     async def _decide(self, push: _Push, quarantine: Quarantine) -> Outcome:
-        """Submits the updates that have passed the checks, and adds the earlier refusals to their
-        outcome."""
+        """Submits the updates that have passed, and adds the earlier refusals to their outcome."""
         prepared = await self._prepare(push, quarantine)
-        outcome = prepared if isinstance(prepared, Outcome) else await self._submit(push, prepared)
+        if isinstance(prepared, Outcome):
+            outcome = prepared
+        else:
+            outcome = await self._submit(push, prepared)
+
         if push.lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
             push.request.say(warning(push.lacking, push.request.name))
         if push.refusals:
@@ -330,14 +338,14 @@ class Pushes:
         the write to submit, or a refusal."""
         if push.may_use_garbage:
             await self._complete(push, quarantine)
+
         push.lacking = await self._lacking_files(push, quarantine)
         if push.lacking and push.has_files:
-            lacks = refusal(push.lacking) + push.revalidation.lag_note
-            return _rejected(
-                push.txn,
-                {update.ref: lacks for update in push.updates},
-                "" if push.updates else lacks,
-            )
+            reason = refusal(push.lacking) + push.revalidation.lag_note
+            if not push.updates:
+                return _rejected(push.txn, {}, reason)
+            return _rejected(push.txn, {update.ref: reason for update in push.updates})
+
         write = self._write_request(push, quarantine)
         push.watch.enter("stage", self._env.clock.now())
         try:
@@ -352,11 +360,9 @@ class Pushes:
     async def _prepare_again(
         self, push: _Push, quarantine: Quarantine, txn: TxnId
     ) -> WriteRequest | Outcome:
-        push.may_use_garbage, push.txn, push.watch = (
-            True,
-            txn,
-            Stopwatch("judge", self._env.clock.now()),
-        )
+        push.may_use_garbage = True
+        push.txn = txn
+        push.watch = Stopwatch("judge", self._env.clock.now())
         return await self._prepare(push, quarantine)
 
     async def _lacking_files(self, push: _Push, quarantine: Quarantine) -> set[Digest]:
@@ -385,11 +391,13 @@ class Pushes:
         replica = await self._replicas.get(push.request.name.key)
         register = replica.register
         await replica.write_out_objects()
-        tips = {update.new for update in push.updates if not update.deletes}
+        if push.request.stores:
+            tips = {push.request.stores}
+        else:
+            tips = {update.new for update in push.updates if not update.deletes}
+
         try:
-            await quarantine.complete(
-                {push.request.stores} if push.request.stores else tips, register.refs
-            )
+            await quarantine.complete(tips, register.refs)
         except PackRefused as error:
             if replica.register.deleted_at_version != push.deleted_at_version:
                 raise PackRefused(
@@ -436,12 +444,16 @@ class Pushes:
         Returns a refusal, or ``None``."""
         small = {pack.sha256: pack for pack in quarantine.inline}
         large = tuple(pack for pack in quarantine.packs if pack.sha256 not in small)
-        if large and (stale := await self._writes.stale(write)):
-            return stale
+        if large:
+            rejection = await self._writes.stale(write)
+            if rejection:
+                return rejection
+
         with write.wait.on("this node's disk"):
             await quarantine.promote()
         inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack not in large]
         await self._storage.store.stage_inline(inline, own=True)
+
         if large:
             register = (await self._replicas.get(write.name.key)).register
             async with write.wait.interruptible("other nodes to copy its pack"):
@@ -480,7 +492,9 @@ class _Arriving(AsyncIterator[bytes]):
 
 
 def _nothing_left(request: PushRequest, updates: Sequence[RefUpdate], refusals: Refusals) -> bool:
-    return not (updates or request.stores) or (request.atomic and bool(refusals))
+    if request.atomic and refusals:
+        return True
+    return not (updates or request.stores)
 
 
 def _rejected(txn: TxnId, refusals: Refusals, reason: str = "") -> Outcome:

@@ -67,9 +67,8 @@ class ClientPusher(Pusher):
         self.actor = who.name
         self.by = by
         self._who = who
-        self.may_choose_format = not has_other_end(
-            request.name
-        )  # a home and its outpost must not end up with different formats
+        # A home and its outpost must not end up with different formats.
+        self.may_choose_format = not has_other_end(request.name)
         self.may_lack_files = OPTION in request.options
         self._judged: ProtectionVerdict | None = None
 
@@ -77,9 +76,9 @@ class ClientPusher(Pusher):
         """Raises ``AccessRefused`` if the client may no longer write, or if the rules have changed
         since ``protect`` ran."""
         who = await self._access.require(self.by, Right.WRITE, self._name.key)
-        if self._judged is not None and self._judged.grounds != self._protector.grounds(
-            self._name, who
-        ):
+        if self._judged is None:
+            return
+        if self._judged.grounds != self._protector.grounds(self._name, who):
             reason = (
                 "the protection rules for these refs changed while the push was waiting: push again"
             )
@@ -99,6 +98,12 @@ class ClientPusher(Pusher):
         if any(update.ref.startswith(INCOMPLETE_PREFIXES) for update in updates):
             await self._access.require(self.by, Right.ADMIN, self._name.key)
         self._judged = await self._protector.judge(
-            self._name, self._who, self._say, updates, quarantine, revalidation, self._options
+            name=self._name,
+            who=self._who,
+            say=self._say,
+            updates=updates,
+            quarantine=quarantine,
+            revalidation=revalidation,
+            options=self._options,
         )
         return self._judged

@@ -35,14 +35,16 @@ class QueuedWrite:
         If nothing was written, may instead raise ``ClientLeft`` or what ``admit`` has raised."""
         wait = self._write.wait
         wait.require_client()
+        waits_for = partial(self._replica.waits_for, submitted.request.txn)
         timer = asyncio.get_running_loop().call_later(RECHECK_S, self._start_rechecks)
         try:
-            with wait.on(partial(self._replica.waits_for, submitted.request.txn), self._withdraw):
+            with wait.on(waits_for, end=self._withdraw):
                 outcome = await self._replica.submit(submitted, self._write.watch)
         finally:
             timer.cancel()
             if self._rechecks:
                 await cancel_all(self._rechecks)
+
         if outcome.kind is OutcomeKind.ABORTED and not outcome.sent:
             wait.require_client()
             if self._refusal:

@@ -80,8 +80,10 @@ class QuotaService:
         records = self._access.state.records
         name = self._access.state.lists.subject(repository)
         owner = self._access.state.present_owner(name.partition("/")[0])
-        names = () if owner == SYSTEM else (name, owner)
-        return {name: limit for name in names if (limit := quota_of(records.get(name))) is not None}
+        if owner == SYSTEM:
+            return {}
+        quotas = {each: quota_of(records.get(each)) for each in (name, owner)}
+        return {each: limit for each, limit in quotas.items() if limit is not None}
 
     async def reserve(self, repository: str, size_bytes: int) -> AbstractContextManager[None]:
         """Reserves space. Enter the returned context at once, and exit it after the write.
@@ -103,23 +105,21 @@ class QuotaService:
         Raises ``NodeError``."""
         await self._access.try_refresh()
         name = self._access.state.present_owner(self._access.state.lists.subject(name))
-        return QuotaUsage(
-            await self.count(name, exact=True), quota_of(self._access.state.records.get(name))
-        )
+        used_bytes = await self.count(name, exact=True)
+        limit_bytes = quota_of(self._access.state.records.get(name))
+        return QuotaUsage(used_bytes, limit_bytes)
 
     async def reserve_transfer(
         self, repository: RepoId, owner: str, wiki: RepoId | None = None
     ) -> AbstractContextManager[None]:
         """Reserves space in the new owner's quota for the transfer of a repository and its wiki.
         See ``reserve``."""
-        before = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
-        moves = self.limits(owner) and self._access.state.present_owner(before) != owner
-        return await self.reserve(
-            owner,
-            await self._sum([repository, wiki] if wiki else [repository], exact=True)
-            if moves
-            else 0,
-        )
+        old_owner = self._cluster.catalog.name_of(repository).lower().partition("/")[0]
+        size_bytes = 0
+        if self.limits(owner) and self._access.state.present_owner(old_owner) != owner:
+            ids = [repository, wiki] if wiki else [repository]
+            size_bytes = await self._sum(ids, exact=True)
+        return await self.reserve(owner, size_bytes)
 
     async def count(self, name: str, *, exact: bool = False) -> int:
         """Returns the bytes used by the named owner or repository. Unless ``exact`` is true, a
@@ -130,8 +130,8 @@ class QuotaService:
         if not catalog.complete:
             return await self._count_here(name)
         if "/" in name:
-            each = catalog.lists.holder(name)
-            return await self._sum([each] if each else [], exact=exact)
+            holder = catalog.lists.holder(name)
+            return await self._sum([holder] if holder else [], exact=exact)
         # A repository that moves meanwhile is counted, perhaps twice.
         present, *former = self._access.state.names_of(name)
         return sum([await self._count_below(each, exact=exact) for each in (*former, present)])
@@ -141,14 +141,16 @@ class QuotaService:
         prefix = f"{name}/"
         total = 0
         after = prefix
-        while page := {
-            key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)
-        }:
-            total = total + await self._sum(sorted(page.values()), exact=exact)
+        while True:
+            page = {key: each for key, each in catalog.names(after, PAGE) if key.startswith(prefix)}
+            if not page:
+                break
+            total += await self._sum(sorted(page.values()), exact=exact)
             after = max(page)
+
         after = ""
         while trash := catalog.index.having(Kind.TRASH_OWNER, name, after, PAGE):
-            total = total + await self._sum(trash, exact=exact)
+            total += await self._sum(trash, exact=exact)
             after = trash[-1]
         return total
 
@@ -156,9 +158,8 @@ class QuotaService:
         """Sums the repositories' sizes.
         If a repository and its outposts report different sizes, the largest size counts."""
         catalog = self._cluster.catalog
-        outposts = [
-            outpost.id for each in map(catalog.get, ids) if each for outpost in each.outposts
-        ]
+        listings = filter(None, map(catalog.get, ids))
+        outposts = [outpost.id for listing in listings for outpost in listing.outposts]
         found = await self._cluster.locator.find_all([*ids, *outposts], sizes=True)
         if exact and not found.keys() >= set(ids):
             raise ReadUnavailable(
@@ -174,18 +175,21 @@ class QuotaService:
         """Measures usage from the local journal.
         Every node stores every repository until the repository list is complete."""
         journal = self._storage.journal
-        total = 0
-        after = f"{name}/"
         if "/" in name:
-            return sum((await journal.sizes([RepoId(name)])).values())
-        while page := [
-            each.repository
-            for each in await journal.repositories(after, PAGE)
-            if each.repository.startswith(f"{name}/")
-        ]:
-            total = total + sum((await journal.sizes(page)).values())
+            sizes = await journal.sizes([RepoId(name)])
+            return sum(sizes.values())
+
+        prefix = f"{name}/"
+        total = 0
+        after = prefix
+        while True:
+            rows = await journal.repositories(after, PAGE)
+            page = [row.repository for row in rows if row.repository.startswith(prefix)]
+            if not page:
+                return total
+            sizes = await journal.sizes(page)
+            total += sum(sizes.values())
             after = page[-1]
-        return total
 
     async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
         limits = self.limits(repository)
@@ -205,9 +209,8 @@ class QuotaService:
     async def _recount(self, name: str, *, fresh: bool) -> None:
         tally = self._tallies[name]
         clock = self._clock
-        unless_after = clock.now() - (
-            0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s)
-        )
+        age_s_max = 0 if fresh else max(COUNT_AGE_S_MAX, REST_TIMES * tally.took_s)
+        unless_after = clock.now() - age_s_max
         async with tally.counting:
             if tally.counted_at <= unless_after:
                 began_at = clock.now()

@@ -113,9 +113,8 @@ class Repeats:
         replica.advertisements.note(client, register.position.version)
         listing = self._catalog.get(register.repository)
         if listing and (listing.last or listing.follows):
-            replica.advertisements.note(
-                _under_this_name(client, listing), register.position.version
-            )
+            client_under_name = _under_this_name(client, listing)
+            replica.advertisements.note(client_under_name, register.position.version)
 
     async def once(self, arrival: Arrival, push: Callable[[], Awaitable[Outcome]]) -> Outcome:
         """Calls ``push`` unless that could write a push twice, and returns an outcome that is true
@@ -179,6 +178,7 @@ class Repeats:
                     return await self._success(arrival, identical)
                 if identical and not await self._may_write_again(arrival, identical):
                     return _unknown(_facts(identical, register))
+
         if await self._may_be_for_previous_holder(arrival, replica):
             return _unknown(
                 "the name has just passed to this repository, "
@@ -203,6 +203,7 @@ class Repeats:
             return False
         if requested_name(arrival.name).key != listing.key:
             return False
+
         if listing.last:
             is_new = not self._clock.bounds().passed(listing.last.at_ms + NEW_NAME_MS)
         else:
@@ -210,6 +211,7 @@ class Repeats:
         client = _under_this_name(arrival.client, listing)
         if not is_new or replica.advertisements.shown_to(client):
             return False
+
         reports = await self._reports(replace(arrival, client=client))
         return not any(report and report.advertised for report in reports)
 
@@ -242,11 +244,9 @@ class Repeats:
             register = await self._read(arrival)
             identical = await find_identical(self._journal, register, arrival.key)
             now = self._clock.now()
-            if (
-                identical
-                and _is_in_effect(arrival, identical, register)
-                and not _unwritten(arrival, identical)
-            ):
+
+            is_in_effect = identical and _is_in_effect(arrival, identical, register)
+            if identical and is_in_effect and not _unwritten(arrival, identical):
                 break
             if any(report and report.pending for report in reports):
                 pending_at = now
@@ -254,6 +254,7 @@ class Repeats:
                 break
             elif now - pending_at >= self._config.read_timeout_s:
                 raise TimeoutError
+
             pause_s = max(PAUSE_S, (now - began_at) / 8)
             await asyncio.sleep(min(pause_s, PAUSE_MAX_S))
         return reports, register, identical
@@ -299,9 +300,9 @@ class Repeats:
 
 
 def _under_this_name(client: str, listing: Listing) -> str:
-    """Returns the key for the advertisements to this client since the repository's latest change of
-    name."""
-    return f"{client} {listing.last.version if listing.last else 0}"
+    """Returns the key for the advertisements to this client since the latest change of name."""
+    version = listing.last.version if listing.last else 0
+    return f"{client} {version}"
 
 
 def _value(register: Register, ref: str) -> Oid:
@@ -335,8 +336,7 @@ def _contradicts(identical: IdenticalPushes, failure: Failure) -> bool:
 
 
 def _is_transient(failure: Failure) -> bool:
-    """Whether the failure belongs to one node or one moment, so that another copy need not meet
-    it."""
+    """Whether the failure belongs to one node or moment, so that another copy need not meet it."""
     if isinstance(failure, Outcome):
         return failure.kind is OutcomeKind.ABORTED
     if isinstance(failure, AccessRefused):
@@ -351,6 +351,7 @@ def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> boo
         return False
     if not (failure.voters and failure.rejections):
         return False
+
     draft = Draft(register.refs, register.head)
     updates, _ = select(arrival.commands, HIGHEST, client=True)
     for update in sorted(updates, key=lambda update: not update.deletes):
@@ -383,14 +384,13 @@ def _has_moved(arrival: Arrival, failure: Failure, register: Register) -> bool:
     if isinstance(failure, Outcome) and failure.kind is OutcomeKind.COMMITTED:
         refused = dict(failure.rejections)
         commands = [command for command in commands if command.ref in refused]
-    return not register.exists or any(
-        _value(register, command.ref) != command.old for command in commands
-    )
+    if not register.exists:
+        return True
+    return any(_value(register, command.ref) != command.old for command in commands)
 
 
 def _facts(identical: IdenticalPushes, register: Register) -> str:
-    """Says which version had the identical push, and where the first ref that has changed since is
-    now."""
+    """Says which version had the identical push, and where its first changed ref is now."""
     committed = f"an identical push was committed as version {identical.version}"
     if not register.exists:
         return f"{committed}, and the repository was deleted"
@@ -422,5 +422,5 @@ def _effect(failure: Failure | None) -> str:
     if failure.kind is OutcomeKind.COMMITTED:
         ref, reason = failure.rejections[0]
         return f"wrote only some refs ({ref}: {reason})"
-    reasons = (reason for _, reason in failure.rejections)
-    return f"wrote nothing ({failure.reason or next(reasons, 'it was refused')})"
+    first_reason = failure.rejections[0][1] if failure.rejections else "it was refused"
+    return f"wrote nothing ({failure.reason or first_reason})"

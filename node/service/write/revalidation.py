@@ -58,11 +58,9 @@ class Revalidation:
                 f" (this node could not check whether it is up to date: {self._uncompared}; "
                 "try again)"
             )
-        return (
-            ""
-            if self._on_disk
-            else " (this node has not written the latest pushes to its disk yet; try again)"
-        )
+        if not self._on_disk:
+            return " (this node has not written the latest pushes to its disk yet; try again)"
+        return ""
 
     async def write_objects(self, replica: ReplicaHost) -> None:
         """Writes committed objects to disk before git reads them.
@@ -77,9 +75,9 @@ class Revalidation:
         Raises:
             ReadUnavailable: this node's copy is damaged, and not repaired yet.
         """
-        damaged = self._register.exists and await self._read_repair.failed(
-            self._register, refusal, self._repairs
-        )
+        damaged = False
+        if self._register.exists:
+            damaged = await self._read_repair.failed(self._register, refusal, self._repairs)
         self._repairs = self._read_repair.repair_number(self._name.key)
         return damaged or await self.moved()
 
@@ -102,13 +100,13 @@ class Revalidation:
     async def _catch_up(self) -> None:
         try:
             async with self._reads.unless_silent(self._name, self._silent_s):
-                self._position = (
-                    await self._reads.read(self._name, Consistency.LINEARIZABLE)
-                ).position
+                register = await self._reads.read(self._name, Consistency.LINEARIZABLE)
+                self._position = register.position
             self._uncompared = ""
         except (ReadUnavailable, Busy, TimeoutError) as error:
             self._uncompared = str(error) or f"not within {CATCH_UP_S:g} s"
             self._silent_s = 0.0
             # This node may have applied some changes before the failure.
             with suppress(ReadUnavailable):
-                self._position = (await self._reads.read(self._name, Consistency.LOCAL)).position
+                register = await self._reads.read(self._name, Consistency.LOCAL)
+                self._position = register.position

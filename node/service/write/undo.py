@@ -24,9 +24,10 @@ from node.service.write.command import Command, PushRequest
 from node.service.write.push import as_stream
 
 VERSIONS_PER_READ = 128
-VERSIONS_MAX, UPDATES_MAX = 4096, 50_000
-"""A page ends after this many versions or updates have been searched, even if the page is still
-empty."""
+VERSIONS_MAX = 4096
+"""A page ends after this many versions have been searched, even if it is still empty."""
+UPDATES_MAX = 50_000
+"""A page also ends after this many updates have been searched."""
 HOOK_OUTPUT_MAX = 500
 
 GONE = (
@@ -92,18 +93,15 @@ def _collect(changes: Sequence[Change], ref: str, entries: list[ReflogEntry], li
 
 
 def _entries_of(change: Change, ref: str) -> Iterator[ReflogEntry]:
-    names = (
-        {ref}
-        if ref.startswith("refs/")
-        else {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
-    )
+    if ref.startswith("refs/"):
+        names = {ref}
+    else:
+        names = {f"refs/{ref}", f"refs/tags/{ref}", f"refs/heads/{ref}"}
     for request in reversed(change.requests):
         for update in request.updates:
-            if (
-                (not ref or update.ref in names)
-                and update.old != update.new
-                and not update.ref.startswith(HIDDEN_PREFIX)
-            ):
+            if ref and update.ref not in names:
+                continue
+            if update.old != update.new and not update.ref.startswith(HIDDEN_PREFIX):
                 yield ReflogEntry(change.base.version + 1, request, update)
 
 
@@ -125,15 +123,15 @@ async def restore_ref(
         output = (output + text)[:HOOK_OUTPUT_MAX]
 
     commands = [Command(update.ref, update.old, update.new)]
+    request = PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn)
     try:
-        outcome = await pushes.push(
-            PushRequest(name, commands, as_stream(EMPTY_PACK), say=keep, txn=txn), by
-        )
+        outcome = await pushes.push(request, by)
     except PackRefused as error:
         raise NotRestored(str(error)) from error
+
     if outcome.kind is OutcomeKind.REJECTED:
-        reason = _WORDING.get(outcome.code_of(update.ref)) or dict(outcome.rejections).get(
-            update.ref, outcome.reason
-        )
-        raise NotRestored(f"{reason}: {' '.join(output.split())}" if output.strip() else reason)
+        reason_for_git = dict(outcome.rejections).get(update.ref, outcome.reason)
+        reason = _WORDING.get(outcome.code_of(update.ref)) or reason_for_git
+        hook_output = " ".join(output.split())
+        raise NotRestored(f"{reason}: {hook_output}" if hook_output else reason)
     return outcome

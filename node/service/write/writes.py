@@ -57,8 +57,7 @@ SUBMISSIONS_MAX = 3
 """How often a request is submitted if the repository is renamed, or a garbage collection begins,
 each time that the request is queued."""
 LOAD_S = 0.1
-"""How long a request for refs waits for the replica to be loaded, in order to prepare for the
-push."""
+"""How long a request for refs waits for the replica to be loaded, to prepare for the push."""
 STALE_POLL_S = 1.0
 """How long to wait for silent peers to confirm that a large push is based on outdated refs."""
 
@@ -134,9 +133,8 @@ class Writes:
 
     async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
         admit = partial(self._access.require, by, Right.ADMIN, name.key)
-        return await self._submit_without_refs(
-            ChangeKind.DELETE, name, (await admit()).name, admit, key
-        )
+        who = await admit()
+        return await self._submit_without_refs(ChangeKind.DELETE, name, who.name, admit, key=key)
 
     async def point_head(
         self,
@@ -150,6 +148,7 @@ class Writes:
         Returns REJECTED if that branch does not exist, or has moved since ``seen``."""
         if seen is None:
             return await self._submit_without_refs(ChangeKind.UPDATE, name, actor, admit, head=head)
+
         txn = self._env.entropy.txn_id()
         me = self._env.config.me
         tip = seen.refs[head].oid
@@ -158,11 +157,10 @@ class Writes:
         request = Request(
             txn, actor, me, at_ms, unmoved, head=head, marked=seen.marked, dropped=seen.dropped
         )
-        return await self.submit(
-            WriteRequest(
-                ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version
-            )
+        write = WriteRequest(
+            ChangeKind.UPDATE, name, request, admit, atomic=True, after=seen.deleted_at_version
         )
+        return await self.submit(write)
 
     async def mark(
         self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool = False
@@ -178,16 +176,14 @@ class Writes:
         obstacle = obstacle_to_collection(self._env.config, self._storage.store, register)
         if obstacle:
             return Outcome(OutcomeKind.REJECTED, txn, reason=obstacle, sent=False)
+
         try:
-            keeps_from = (
-                register.position.version
-                if now
-                else await oldest_kept(
-                    self._env, self._storage.journal, self._cluster.peers, register
-                )
-            )
+            peers = self._cluster.peers
             if now:
-                await self._cluster.peers.transport.renew_copies(empty=True)
+                keeps_from = register.position.version
+                await peers.transport.renew_copies(empty=True)
+            else:
+                keeps_from = await oldest_kept(self._env, self._storage.journal, peers, register)
             at_ms = self._env.clock.wall_ms()
             request = Request(
                 txn,
@@ -199,28 +195,20 @@ class Writes:
             )
             if orphans:
                 request = dropping_orphans(request)
-            return await self.submit(
-                WriteRequest(
-                    ChangeKind.MARK, name, request, admit, after=register.deleted_at_version
-                )
+            write = WriteRequest(
+                ChangeKind.MARK, name, request, admit, after=register.deleted_at_version
             )
+            return await self.submit(write)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(
-                OutcomeKind.ABORTED,
-                txn,
-                self._env.config.write_quorum,
-                reason=error.sentence,
-                sent=False,
-            )
+            return self._aborted(txn, error.sentence)
 
     def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
         """Returns the object format to record at creation.
         Raises ``RecordRefused`` if the cluster level is too low for it."""
-        refusal = Feature.SHA256.refusal(
-            "a SHA-256 repository", self._storage.journal.levels.current.active
-        )
+        level = self._storage.journal.levels.current.active
+        refusal = Feature.SHA256.refusal("a SHA-256 repository", level)
         if not refusal:
             return object_format
         if object_format not in (None, ObjectFormat.SHA1):
@@ -258,8 +246,11 @@ class Writes:
         txn = self._env.entropy.txn_id()
         try:
             self._replicas.check()
-            if key is not None and (done := await self.done_before(kind, name, key)) is not None:
-                return done
+            if key is not None:
+                done = await self.done_before(kind, name, key)
+                if done is not None:
+                    return done
+
             request = Request(
                 txn,
                 actor,
@@ -276,14 +267,12 @@ class Writes:
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return Outcome(
-                OutcomeKind.ABORTED,
-                txn,
-                self._env.config.write_quorum,
-                reason=error.sentence,
-                sent=False,
-            )
+            return self._aborted(txn, error.sentence)
         return outcome
+
+    def _aborted(self, txn: TxnId, reason: str) -> Outcome:
+        quorum = self._env.config.write_quorum
+        return Outcome(OutcomeKind.ABORTED, txn, quorum, reason=reason, sent=False)
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
         """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another
@@ -292,15 +281,12 @@ class Writes:
         if entry is None:
             return None
         txn = next(request.txn for request in entry.change.requests if request.key == key)
-        if kind is not (
-            ChangeKind.DELETE if entry.change.kind is ChangeKind.LABEL else entry.change.kind
-        ):
-            return Outcome(
-                OutcomeKind.REJECTED,
-                txn,
-                reason="idempotency key was used for another request",
-                sent=False,
-            )
+        kind_before = entry.change.kind
+        if kind_before is ChangeKind.LABEL:
+            kind_before = ChangeKind.DELETE
+        if kind is not kind_before:
+            reason = "idempotency key was used for another request"
+            return Outcome(OutcomeKind.REJECTED, txn, reason=reason, sent=False)
         return await self._as_committed(name, entry, txn)
 
     async def _as_committed(self, name: RepositoryName, entry: HistoryEntry, txn: TxnId) -> Outcome:
@@ -309,10 +295,11 @@ class Writes:
         record = await self._records.find(txn)
         votes = record.votes if record else ()
         voters = entry.change.voters or (await self._replicas.get(name.key)).voters
+        quorum = certificate.quorum if certificate else self._cluster.nodes.quorum(name.key, voters)
         return Outcome(
             OutcomeKind.COMMITTED,
             txn,
-            certificate.quorum if certificate else self._cluster.nodes.quorum(name.key, voters),
+            quorum,
             len(voters.nodes),
             votes,
             position=entry.change.position,
@@ -351,11 +338,8 @@ class Writes:
         with suppress(NodeError, TimeoutError):
             async with asyncio.timeout(LOAD_S):
                 replica = await self._replicas.get(name.key)
-            if (
-                replica.register.exists
-                and replica.votes
-                and not self._disk.refuses(name.key, ChangeKind.UPDATE)
-            ):
+            is_voter = replica.register.exists and replica.votes
+            if is_voter and not self._disk.refuses(name.key, ChangeKind.UPDATE):
                 replica.expect_push()
 
     async def missing_quorum(self, name: RepositoryName, *, confirmed: bool) -> str:
@@ -367,9 +351,11 @@ class Writes:
         quorum = self._cluster.nodes.quorum(name.key, voters)
         if not replica.votes or (confirmed and quorum <= voters.majority):
             return ""
+
         refusal = self._cluster.peers.missing_quorum(voters.nodes, quorum)
         if refusal or confirmed:
             return refusal
+
         try:
             with suppress(VotersChanged):
                 await self._cluster.majority.answers(voters, replica.status())
@@ -394,17 +380,13 @@ class Writes:
         began_at = self._env.clock.now()
         outcome = await self._submit_once(write, began_at, first=True)
         for _ in range(SUBMISSIONS_MAX - 1):
-            if (
-                outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
-                and write.admit is not always
-            ):
+            needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
+            gc_began = outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED
+            revalidate = write.revalidate
+            if needs_admission and write.admit is not always:
                 write = await self._with_next_txn(write, outcome)
                 await self._cluster.catalog.refresh()
-            elif (
-                outcome.code is Reason.GC_BEGAN
-                and outcome.kind is OutcomeKind.REJECTED
-                and (revalidate := write.revalidate)
-            ):
+            elif gc_began and revalidate:
                 write = await self._with_next_txn(write, outcome)
                 revalidated = await revalidate(write.request.txn)
                 if isinstance(revalidated, Outcome):
@@ -413,6 +395,7 @@ class Writes:
             else:
                 break
             outcome = await self._submit_once(write, began_at, first=False)
+
         if not outcome.reason:
             return outcome
         causes = self._cluster.peers.suspicion_causes()
@@ -425,11 +408,13 @@ class Writes:
         txn = write.request.txn
         write = replace(write, watch=None)
         if not write.keeps_txn:
-            return replace(write, request=replace(write.request, txn=self._env.entropy.txn_id()))
-        await self.amend(
-            txn, Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False)
-        )
-        return replace(write, tries=int(rejection.txn.partition(".")[2] or 1))
+            request = replace(write.request, txn=self._env.entropy.txn_id())
+            return replace(write, request=request)
+
+        unknown = Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False)
+        await self.amend(txn, unknown)
+        attempt = rejection.txn.partition(".")[2]
+        return replace(write, tries=int(attempt or 1))
 
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
         """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and
@@ -437,10 +422,12 @@ class Writes:
         name = write.name
         txn = write.request.txn
         clock = self._env.clock
-        write = write if write.watch else replace(write, watch=Stopwatch("queue", clock.now()))
+        if not write.watch:
+            write = replace(write, watch=Stopwatch("queue", clock.now()))
         problem = await self._refusal(write)
         if problem:
             return problem
+
         turn = self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at)
         async with AsyncExitStack() as slot:
             async with write.wait.interruptible("other writes on this node"):
@@ -457,12 +444,8 @@ class Writes:
                     submitted = replace(submitted, may_delegate=True)
                 return await QueuedWrite(replica, write).submit(submitted)
             except RepositoryAbsent:
-                return Outcome(
-                    OutcomeKind.REJECTED,
-                    txn,
-                    reason=Reason.REPOSITORY_ABSENT.sentence(),
-                    sent=False,
-                )
+                reason = Reason.REPOSITORY_ABSENT.sentence()
+                return Outcome(OutcomeKind.REJECTED, txn, reason=reason, sent=False)
             finally:
                 self._batcher.ended(batch)
 
@@ -476,17 +459,11 @@ class Writes:
         if write.kind is ChangeKind.CREATE:
             check_name_level(repository, self._storage.journal.levels.current.active)
         if config.me not in voters.nodes and not self._cluster.nodes.from_list:
-            return Outcome(
-                OutcomeKind.ABORTED,
-                txn,
-                reason="this node is not a voter of this repository",
-                sent=False,
-            )
+            reason = "this node is not a voter of this repository"
+            return Outcome(OutcomeKind.ABORTED, txn, reason=reason, sent=False)
         problem = self._disk.refuses(repository, write.kind)
         if problem:
-            return Outcome(
-                OutcomeKind.ABORTED, txn, config.write_quorum, reason=problem, sent=False
-            )
+            return self._aborted(txn, problem)
         return None
 
     async def _admit(self, write: WriteRequest) -> int | None:
@@ -496,9 +473,10 @@ class Writes:
             return write.list_version
         catalog = self._cluster.catalog
         label = (await self._replicas.get(write.name.key)).register.labeled
-        list_version = (
-            await catalog.confirm(write.name, label) if catalog.enabled else catalog.version
-        )
+        if catalog.enabled:
+            list_version = await catalog.confirm(write.name, label)
+        else:
+            list_version = catalog.version
         await write.admit()
         return list_version
 
@@ -509,10 +487,10 @@ class Writes:
         A request that waits for a slot has none, because it has not been sent to any voter."""
         request = with_root(write.request, write.root, self._storage.journal.levels.current.active)
         now = self._env.clock.now()
+        timing = self._env.config.timing
+        timed = Submitted.timed(write.kind, request, timing, now, waited_s=now - began_at)
         return replace(
-            Submitted.timed(
-                write.kind, request, self._env.config.timing, now, waited_s=now - began_at
-            ),
+            timed,
             atomic=write.atomic,
             name=folder_of(write.name) if write.kind is ChangeKind.CREATE else "",
             inline_bytes=write.inline_bytes,
@@ -529,8 +507,10 @@ class Writes:
         name = write.name
         request = write.request
         pending = Pending.of(self._submitted(write, None, self._env.clock.now()))
-        if form((await self._replicas.get(name.key)).register, [pending]).included:
+        replica = await self._replicas.get(name.key)
+        if form(replica.register, [pending]).included:
             return None
+
         try:
             async with self._reads.unless_silent(name, STALE_POLL_S):
                 with write.wait.on("the newest refs"):
@@ -540,6 +520,7 @@ class Writes:
         batch = form(register, [pending])
         if batch.included:
             return None
+
         (_, reason), *_ = batch.rejected
         outcome = refusal(
             OutcomeKind.REJECTED, pending, reason, register.voters, self._env.config.write_quorum
