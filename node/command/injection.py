@@ -30,13 +30,14 @@ def callback_for(function: Function, before: Callable[[], None]) -> Callable[...
             _call(function, given, {})
 
     unique = {each.name: each for each in _parsed(function)}.values()
-    parameters = sorted(
-        unique, key=lambda each: _LAST.index(each.annotation) if each.annotation in _LAST else -1
-    )
+    parameters = sorted(unique, key=_position_in_help)
     callback.__signature__ = Signature(parameters)  # type: ignore[attr-defined]
     callback.__annotations__ = {each.name: each.annotation for each in parameters}
-    callback.__doc__ = function.__doc__
     return callback
+
+
+def _position_in_help(parameter: Parameter) -> int:
+    return _LAST.index(parameter.annotation) if parameter.annotation in _LAST else -1
 
 
 def _parsed(function: Function) -> Iterator[Parameter]:
@@ -45,40 +46,35 @@ def _parsed(function: Function) -> Iterator[Parameter]:
         if source:
             yield from _parsed(source)
         else:
-            optional = type(None) in get_args(getattr(parameter.annotation, "__origin__", None))
-            yield parameter.replace(
-                kind=Parameter.KEYWORD_ONLY, default=None if optional else parameter.default
-            )
+            declared_type = getattr(parameter.annotation, "__origin__", None)
+            is_optional = type(None) in get_args(declared_type)
+            default = None if is_optional else parameter.default
+            yield parameter.replace(kind=Parameter.KEYWORD_ONLY, default=default)
 
 
 def _call(function: Function, given: dict[str, Any], results: dict[Function, object]) -> object:
     """Calls the function and caches its result, so that all parameters of one command resolve to
     the same node."""
     if function not in results:
-        sources = {
-            name: _source(parameter) for name, parameter in signature(function).parameters.items()
-        }
-        values = {
-            name: _call(source, given, results) if source else given[name]
-            for name, source in sources.items()
-        }
+        values = {}
+        for name, parameter in signature(function).parameters.items():
+            source = _source(parameter)
+            values[name] = _call(source, given, results) if source else given[name]
         results[function] = function(**values)
     return results[function]
 
 
 def _source(parameter: Parameter) -> Function | None:
-    if get_origin(parameter.annotation) is Annotated:
-        return next(
-            (each.function for each in parameter.annotation.__metadata__ if isinstance(each, From)),
-            None,
-        )
-    return (
-        home_of
-        if parameter.annotation is Home
-        else _output
-        if parameter.annotation is Output
-        else None
-    )
+    annotation = parameter.annotation
+    if annotation is Home:
+        return home_of
+    if annotation is Output:
+        return _output
+    if get_origin(annotation) is Annotated:
+        for each in annotation.__metadata__:
+            if isinstance(each, From):
+                return each.function
+    return None
 
 
 def _output(as_json: Json = False) -> Output:

@@ -62,10 +62,10 @@ def _load(name: str, entry: str) -> Any:
     from node.command.injection import callback_for  # not needed just to list the commands
 
     module, _, function = entry.partition(":")
+    implementation = getattr(import_module(f"{__package__}.{module}"), function)
+    callback = callback_for(implementation, resume_collection)
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    app.command(name)(
-        callback_for(getattr(import_module(f"{__package__}.{module}"), function), resume_collection)
-    )
+    app.command(name, help=_unwrapped(implementation.__doc__))(callback)
     return get_command(app)
 
 
@@ -73,7 +73,13 @@ def _help_of(entry: str | TyperGroup) -> str | None:
     if not isinstance(entry, str):
         return entry.help
     module, _, function = entry.partition(":")
-    return _docstrings(module)[function]
+    return _unwrapped(_docstrings(module)[function])
+
+
+def _unwrapped(docstring: str | None) -> str:
+    """Joins the lines of each paragraph, so that the help wraps at the terminal's width."""
+    paragraphs = (docstring or "").split("\n\n")
+    return "\n\n".join(" ".join(paragraph.split()) for paragraph in paragraphs)
 
 
 @cache
