@@ -28,18 +28,18 @@ def unlock(
     """Remove any user's lock. Requires a token with the admin role on the repository."""
     locks = f"/{repository_name(name)}.git/info/lfs/locks"
     failed = f"{path} was not unlocked"
-    # Git LFS defines it.
-    found = get(url, f"{locks}?path={quote(path, errors='replace')}").require(
-        failed, dict[str, Any]
-    )
+    answer = get(url, f"{locks}?path={quote(path, errors='replace')}")
+    found = answer.require(failed, dict[str, Any])  # Git LFS defines this body
     lock: dict[str, Any] | None = next(
         (each for each in found["locks"] if each["path"] == path), None
     )
     if lock is None:
         raise CommandError(f"{name} has no lock on {path}; see: git lfs locks", Exit.NOT_FOUND)
-    request(
+
+    answer = request(
         url, "POST", f"{locks}/{lock['id']}/unlock", body={"force": True}, headers=_JSON
-    ).require(failed)
+    )
+    answer.require(failed)
     output.result(
         lock, f"unlocked {path}; {lock['owner']['name']} had locked it at {lock['locked_at']}"
     )

@@ -122,27 +122,10 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
     the one known node.
     """
     chosen: Settings = context.obj
-    url = next(
-        (
-            node_url(each)
-            for each in (node, os.environ.get("GITQUORUM_NODE"))
-            if each and "://" in each
-        ),
-        None,
-    )
-    if url is None and chosen.uses_login and (login := store.find()):
-        url = first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
+    url = _chosen_url(chosen, node)
     if url is None or chosen.home.has_node(url):
-        if not chosen.home.exists and not chosen.home.config.is_file():
-            machine = MachineNode()
-            if machine.is_locked and not chosen.home_is_named:
-                advice = "run this command with sudo, or sign in with: gitquorum login URL"
-                raise CommandError(
-                    f"you may not read this machine's node in {machine.folder}; {advice}",
-                    Exit.NOT_FOUND,
-                )
-            raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")
-        return chosen.home
+        return _local_cluster(chosen)
+
     context.with_resource(trust.trusting(trust.ca_file(url)))
     remote = RemoteHome(url, chosen.wallet)
     if not partial and not remote.complete:
@@ -151,6 +134,29 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
             "gitquorum whoami"
         )
     return remote
+
+
+def _chosen_url(chosen: Settings, node: str | None) -> str | None:
+    """Returns the URL in ``--node`` or GITQUORUM_NODE, or that of a login that applies."""
+    for given in (node, os.environ.get("GITQUORUM_NODE")):
+        if given and "://" in given:
+            return node_url(given)
+    login = store.find() if chosen.uses_login else None
+    if not login:
+        return None
+    return first_alive(login.urls, local=False) if len(login.urls) > 1 else login.urls[0]
+
+
+def _local_cluster(chosen: Settings) -> Home:
+    if chosen.home.exists or chosen.home.config.is_file():
+        return chosen.home
+    machine = MachineNode()
+    if machine.is_locked and not chosen.home_is_named:
+        advice = "run this command with sudo, or sign in with: gitquorum login URL"
+        raise CommandError(
+            f"you may not read this machine's node in {machine.folder}; {advice}", Exit.NOT_FOUND
+        )
+    raise NoCluster(chosen.home.folder, "to use a remote one, run: gitquorum login URL")
 
 
 def _default_cluster(context: typer.Context) -> Home:
@@ -188,10 +194,11 @@ def always_ask(action: str) -> From:
 
 def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
     def confirm(question: str) -> None:
-        interactive = all(
-            stream and stream.isatty() for stream in (sys.stdin, sys.stdout, sys.stderr)
-        )
-        if interactive and not yes and not _run_by_script() and not _prompt(question, "continue"):
+        streams = (sys.stdin, sys.stdout, sys.stderr)
+        interactive = all(stream and stream.isatty() for stream in streams)
+        if not interactive or yes or _run_by_script():
+            return
+        if not _prompt(question, "continue"):
             raise CommandError("canceled; nothing was changed")
 
     return confirm
@@ -221,14 +228,13 @@ def _run_by_script() -> bool:
     """
     parent = os.getppid()
     try:
-        program, *arguments = (
-            Path(f"/proc/{parent}/cmdline").read_text(errors="replace").rstrip("\0").split("\0")
-        )
+        command_line = Path(f"/proc/{parent}/cmdline").read_text(errors="replace")
         if os.getpgid(parent) != os.getpgrp():
             return False
     except OSError:
         return False
+
+    program, *arguments = command_line.rstrip("\0").split("\0")
+    is_shell = Path(program).name in ("sh", "bash", "dash", "ksh", "zsh")
     runs_a_file = "-c" not in arguments and any(not each.startswith("-") for each in arguments)
-    return "MAKELEVEL" in os.environ or (
-        Path(program).name in ("sh", "bash", "dash", "ksh", "zsh") and runs_a_file
-    )
+    return "MAKELEVEL" in os.environ or (is_shell and runs_a_file)

@@ -38,9 +38,8 @@ class Output:
         self.as_json = as_json
         self._err = _PlainConsole(stderr=True, highlight=False, soft_wrap=True)
         # Rows are never wrapped when the output is piped, so that grep sees whole rows.
-        self._out = _PlainConsole(
-            highlight=False, soft_wrap=True, width=None if sys.stdout.isatty() else PIPE_WIDTH
-        )
+        width = None if sys.stdout.isatty() else PIPE_WIDTH
+        self._out = _PlainConsole(highlight=False, soft_wrap=True, width=width)
 
     def progress(self, line: str) -> None:
         """Prints a progress line to stderr."""
@@ -60,8 +59,7 @@ class Output:
             yield
 
     def result(self, data: Any, human: RenderableType | None = None) -> None:
-        """Prints ``data`` as JSON if that was requested.
-        Otherwise it prints ``human``, if given."""
+        """Prints ``data`` as JSON if that was requested, and otherwise ``human``, if given."""
         if self.as_json:
             sys.stdout.writelines(json_pieces(data, indent=2))
             sys.stdout.write("\n")

@@ -207,13 +207,12 @@ class _Departure:
                 )
             self._is_old_node = True
             return
-        yield (page := first.require(failed, DeparturePage))
+        page = first.require(failed, DeparturePage)
+        yield page
         while page["next"] is not None:
-            yield (
-                page := get(self.url, f"{path}&cursor={quote(page['next'])}").require(
-                    failed, DeparturePage
-                )
-            )
+            answer = get(self.url, f"{path}&cursor={quote(page['next'])}")
+            page = answer.require(failed, DeparturePage)
+            yield page
 
     def show(self, pages: Sequence[DeparturePage]) -> None:
         effects = [effect for page in pages for effect in page["effects"]]
@@ -296,9 +295,8 @@ class _Departure:
             )
             self._effects |= {effect["text"]: effect for effect in page["effects"]}
             self._made |= _by_text(page.get("changes", ()))
-            progress.report(
-                f"revoked or handed over {(count := count + len(page['effects'])):,} so far"
-            )
+            count += len(page["effects"])
+            progress.report(f"revoked or handed over {count:,} so far")
             if page["next"] is None:
                 return
             body["cursor"] = page["next"]

@@ -185,5 +185,8 @@ def _target(hook: HookShown) -> str:
 
 def _state(hook: HookShown) -> str:
     waiting = f"{hook['waiting']} waiting for {hook['waited_s']:.0f} s" if hook["waiting"] else ""
-    idle = "paused" if not hook["repos"] else "ok" if hook.get("active", True) else "inactive"
-    return ": ".join(filter(None, (waiting, hook["problem"]))) or idle
+    if waiting or hook["problem"]:
+        return ": ".join(filter(None, (waiting, hook["problem"])))
+    if not hook["repos"]:
+        return "paused"
+    return "ok" if hook.get("active", True) else "inactive"

@@ -112,11 +112,12 @@ def add(
         "may": may,
         "ends": ends,
     }
-    does = (
-        f"may {may} {holder.name}"
-        if "/" in holder.name
-        else f"signs in as {holder.name}" + " to read" * (may == "read")
-    )
+    if "/" in holder.name:
+        does = f"may {may} {holder.name}"
+    elif may == "read":
+        does = f"signs in as {holder.name} to read"
+    else:
+        does = f"signs in as {holder.name}"
     if refs:
         result["refs"] = refs
         does += f", limited to {' '.join(refs)}"

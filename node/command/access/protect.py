@@ -221,12 +221,12 @@ def _required(rule: ShownRule | ProtectionRule) -> str:
     notes = ["strict"] if rule.get("strict") else []
     if bypass := rule.get("bypass"):
         notes.append(f"bypass: {', '.join(bypass)}")
-    if (
-        rule.get("statuses")
-        and (reporters := tuple(rule.get("reporters", EVERY_WRITER))) != EVERY_WRITER
-    ):
-        notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
-    return "; ".join(filter(None, (", ".join(map(quote, rule.get("statuses", ()))), *notes)))
+    if rule.get("statuses"):
+        reporters = tuple(rule.get("reporters", EVERY_WRITER))
+        if reporters != EVERY_WRITER:
+            notes.append(f"reported by: {', '.join(reporters) or 'nobody'}")
+    statuses = ", ".join(map(quote, rule.get("statuses", ())))
+    return "; ".join(filter(None, (statuses, *notes)))
 
 
 def _own(key: str, found: ShownRecord) -> dict[str, ShownRule]:
@@ -246,8 +246,7 @@ def _context(url: str, name: str) -> tuple[str, list[ProtectionRule]]:
     """Fetches the default branch and the inherited rules for warnings.
     It never fails, because the change has succeeded."""
     try:
-        return get(url, path_of(repository_name(name))).body_as(Repository).get(
-            "head", "HEAD"
-        ), _inherited(url, name)
+        repository = get(url, path_of(repository_name(name))).body_as(Repository)
+        return repository.get("head", "HEAD"), _inherited(url, name)
     except (NodeSilent, CommandError):
         return "HEAD", []

@@ -166,19 +166,19 @@ def rotate(
                 "specify its new lifetime with --minutes or --days",
                 Exit.USAGE,
             )
-        lifetime = (ACCOUNT_DAYS if token.get("ends") else 0) if days is None else days
+        default_days = ACCOUNT_DAYS if token.get("ends") else 0
+        lifetime = default_days if days is None else days
         basis = basis_of({holder.name: {"tokens": {name: {}}}}, lambda _: {"tokens": {name: token}})
         may = token.get("may", "write")
-        return token, issue(
+        made = issue(
             url, holder.name, name, may, lifetime, replace=True, minutes=minutes, basis=basis
         )
+        return token, made
 
     token, made = redone(attempt)
     _show(made, holder, name, output)
-    output.progress(
-        "the old one works until the end of tomorrow"
-        + ", unless it expires first" * ("expires_at" in token)
-    )
+    caveat = ", unless it expires first" if "expires_at" in token else ""
+    output.progress(f"the old one works until the end of tomorrow{caveat}")
 
 
 def issue(
@@ -225,19 +225,15 @@ def show_list(url: NodeUrl, holder: TokenHolder, output: Output) -> None:
         {"name": name, "may": "write", "ends": None, **token, **uses[name]}
         for name, token in tokens.items()
     ]
-    columns = (
-        "token",
-        "may",
-        "expires",
-        "last used",
-        *(("made by",) if "/" in holder.name else ()),
-    )
-    rows = [
-        (name, scope_of(t), expiry_of(t) or "never", described(uses[name]), t.get("by"))[
-            : len(columns)
-        ]
-        for name, t in tokens.items()
-    ]
+
+    columns = ["token", "may", "expires", "last used"]
+    if "/" in holder.name:
+        columns.append("made by")
+    rows = []
+    for name, token in tokens.items():
+        expiry = expiry_of(token) or "never"
+        cells = (name, scope_of(token), expiry, described(uses[name]), token.get("by"))
+        rows.append(cells[: len(columns)])
     output.result(found, table(columns, rows) if found else f"{holder.name} has no tokens")
 
 

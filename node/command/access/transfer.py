@@ -73,10 +73,8 @@ def import_(
     _check_not_renamed(url, file, wanted, there)
     possible, left_out = possible_of(_living(wanted), there, before.keys() - _living(before).keys())
     if left_out:
-        output.progress(
-            "skipped because they no longer exist: "
-            f"{', '.join(left_out[:20])}{' …' * (len(left_out) > 20)}"
-        )
+        more = " …" if len(left_out) > 20 else ""
+        output.progress(f"skipped because they no longer exist: {', '.join(left_out[:20])}{more}")
     patch = difference(_living(before), as_migrated(possible, before))
     patch |= {name: wanted[name] for name in renames_in(wanted) if name not in before}
     if not patch:
@@ -156,17 +154,15 @@ def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[S
     This way a bad file cannot stop an import halfway."""
     new_id = partial(secrets.token_hex, ID_BYTES)
     changes = list[SettingChange]()
-    copy = AccessState().updated(
-        tags_of(
-            {
-                name: split(decode(name, json.dumps(each).encode()), new_id)
-                for name, each in before.items()
-            }
-        )
-    )
+    current = {
+        name: split(decode(name, json.dumps(each).encode()), new_id)
+        for name, each in before.items()
+    }
+    copy = AccessState().updated(tags_of(current))
     for step in steps:
         try:
-            changes += map(shown_change, changes_of(copy, changed := edited(copy, step)))
+            changed = edited(copy, step)
+            changes += map(shown_change, changes_of(copy, changed))
             copy = copy.updated(storable(changed, HIGHEST, new_id))
         except (RecordRefused, NameRefused) as error:
             raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error

@@ -37,11 +37,11 @@ def add(
     ] = False,
 ) -> dict[str, object]:
     """Add an account, and print its first token once."""
-    # If an earlier run stopped before it created the token, this run finishes the job.
     account = owner_name(name)
-    if not change(
-        url, {account: {"kind": "user"}}, f"{account} was not added", check_with=LIST_COMMAND
-    ) and not _is_blank(url, account, admin):
+    failed = f"{account} was not added"
+    added = change(url, {account: {"kind": "user"}}, failed, check_with=LIST_COMMAND)
+    # If an earlier run stopped before it created the token, this run finishes the job.
+    if not added and not _is_blank(url, account, admin):
         advice = (
             f"; to make it a cluster admin: gitquorum user edit {account} --admin" if admin else ""
         )
@@ -49,6 +49,7 @@ def add(
             f"{account} exists already; for another token: "
             f"gitquorum token create NAME --user {account} --may all{advice}"
         )
+
     # Of several runs at once, only one gets the first token, and only that one may make the account
     # an admin.
     token = tokens.issue(url, account, tokens.FIRST, "all", tokens.ACCOUNT_DAYS)
@@ -59,15 +60,18 @@ def add(
     except CommandError as error:  # the token must still be shown
         admin = False
         failure = error
+
     # This call must not raise, or the new token would never be shown.
     older = _owned_by(url, account)
     lines = [
         f"{account} can use git now. Git will ask for",
         f"  Username: {account}",
         f"  Password: {token['token']}      (shown once; {tokens.end_of(token)})",
-        *([f"{account} is a cluster admin"] if admin else []),
-        *([f"these repositories are {account}'s now: {', '.join(older)}"] if older else []),
     ]
+    if admin:
+        lines.append(f"{account} is a cluster admin")
+    if older:
+        lines.append(f"these repositories are {account}'s now: {', '.join(older)}")
     result = {"account": account, "admin": admin, **token, "repositories": older}
     output.result(result, "\n".join(lines))
     if failure:
@@ -137,21 +141,18 @@ def show_list(url: NodeUrl, output: Output) -> None:
         for name, record in everything.items()
         if record.get("kind") == "user"
     ]
+
     rows = [
-        (
-            u["account"],
-            "locked out" if u["disabled"] else "admin" if u["admin"] else "",
-            u["tokens"],
-            ", ".join(u["groups"]),
-        )
-        for u in found
+        (user["account"], _state(user), user["tokens"], ", ".join(user["groups"])) for user in found
     ]
-    output.result(
-        found,
-        table(("account", "state", "tokens", "groups"), rows)
-        if found
-        else "no accounts that you may edit",
-    )
+    columns = ("account", "state", "tokens", "groups")
+    output.result(found, table(columns, rows) if found else "no accounts that you may edit")
+
+
+def _state(user: _Listed) -> str:
+    if user["disabled"]:
+        return "locked out"
+    return "admin" if user["admin"] else ""
 
 
 def enable(url: NodeUrl, name: Account, output: Output) -> None:

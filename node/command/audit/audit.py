@@ -80,9 +80,8 @@ class AuditFilter:
 
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, *self.accounts)
-        about = self.repository in ("", ACCESS_REPOSITORY.key, change.name) or self.selected.has(
-            change
-        )
+        named = self.repository in ("", ACCESS_REPOSITORY.key, change.name)
+        about = named or self.selected.has(change)
         return self._then(change.at_ms) and mine and about
 
     def _then(self, at_ms: int) -> bool:
@@ -131,7 +130,7 @@ def audit(
         account=owner_name(account) if account else "",
         repository=repository_key(repo) if repo else "",
     )
-    writer = Csv() if as_csv else Json() if output.as_json else Text()
+    writer = _writer(as_csv=as_csv, as_json=output.as_json)
     earlier = [each.split(",") for each in members or ()]
     place = _audited_node(home, node)
     config = Config.from_file(place.config)
@@ -391,3 +390,9 @@ def records_of(data: Path) -> Iterator[ReadBlobs]:
             yield lambda oids: read_blobs(git, folder, oids) if folder.is_dir() else {}
         finally:
             threads.close()
+
+
+def _writer(*, as_csv: bool, as_json: bool) -> Writer:
+    if as_csv:
+        return Csv()
+    return Json() if as_json else Text()

@@ -85,17 +85,20 @@ class Proofs:
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         owners: DiskMap[str, Oid] = DiskMap(Oid)
         for row in self._checked(db, inspection.changes_of(db, ACCESS_REPOSITORY.key)):
-            for update in updates_of(row.change) if row.change and row.change.value else ():
+            if not (row.change and row.change.value):
+                continue
+            for update in updates_of(row.change):
                 if update.ref.startswith(OWNER_PREFIX):
                     owners[update.ref.removeprefix(OWNER_PREFIX)] = update.new
-            for update in list_updates(row.change) if row.change and row.change.value else ():
+            for update in list_updates(row.change):
                 oids[update.ref] = update.new
-                if update.ref == cluster_tag(NODES_KEY) and (
-                    blob := read([update.new]).get(update.new)
-                ):
-                    self.trust(decode_nodes(blob))
+                if update.ref == cluster_tag(NODES_KEY):
+                    blob = read([update.new]).get(update.new)
+                    if blob:
+                        self.trust(decode_nodes(blob))
         self.lists = lists_of(oids.items(), read)
-        self.renames = renames_of((each for each in owners.items() if each[1] != ZERO_OID), read)
+        existing = ((owner, oid) for owner, oid in owners.items() if oid != ZERO_OID)
+        self.renames = renames_of(existing, read)
 
     def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
         """Yields the changes in order of arrival, except that a change always follows its base.

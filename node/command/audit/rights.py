@@ -46,63 +46,42 @@ class Rights:
                 entries = self._parts.setdefault(part.id, {})
                 after = collections_of(change.after)[field]
                 for key in (*collections_of(change.before).get(field, ()), *after):
-                    if change.version >= entries.get(key, (0, None))[0]:
+                    entry_version, _ = entries.get(key, (0, None))
+                    if change.version >= entry_version:
                         entries[key] = change.version, after.get(key)
             for token in tokens_of(change.after).values():
-                self._made_ms[token.sha256] = min(
-                    change.at_ms, self._made_ms.get(token.sha256, change.at_ms)
-                )
+                made_ms = self._made_ms.get(token.sha256, change.at_ms)
+                self._made_ms[token.sha256] = min(change.at_ms, made_ms)
 
     def accounts(self) -> Iterator[dict[str, Any]]:
         """Yields the accounts with their grants.
         Each account is also an admin of the repositories under its name."""
         records = self._now()
-        given = dict[str, list[str]]()
-        former = dict[str, list[str]]()
-        now = {
+        renames = {
             name: each.renamed_to
             for name, each in records.items()
             if isinstance(each, Removed) and each.renamed_to
         }
-        for name, present in now.items():
+        former = dict[str, list[str]]()
+        for name, present in renames.items():
             former.setdefault(present, []).append(name)
+
+        given = dict[str, list[str]]()
         for name, record in records.items():
-            where = (
-                record.grants
-                if isinstance(record, RepositoryRecord)
-                else record.members
-                if isinstance(record, Group)
-                else {}
-            )
-            for who, role in where.items():
-                given.setdefault(now.get(who, who), []).append(
-                    f"{role} {'on' if '/' in name else 'in'} {name}"
-                )
-            if isinstance(record, User):
-                given.setdefault(name, []).extend(
-                    f"login at {issuer}: {subject}" for issuer, subject in record.links.items()
-                )
-            if isinstance(record, Hook):
-                notifies = f"{name} notifies {record.target} of {' '.join(record.repos)}"
-                given.setdefault(now.get(record.by, record.by), []).append(notifies)
-            if isinstance(record, RepositoryRecord) and record.visibility != "private":
-                given.setdefault(EVERYBODY if record.public else ALL_ACCOUNTS, []).append(
-                    f"read on {name}"
-                )
-            if isinstance(record, Group) and record.writers_create:
-                given.setdefault(name, []).append("its writers create repositories")
+            for holder, right in _rights_in(name, record, renames):
+                given.setdefault(holder, []).append(right)
+
         for name, record in records.items():
             if isinstance(record, User | Group):
-                user = record if isinstance(record, User) else User()
-                state = "locked out" if user.disabled else "cluster admin" if user.admin else ""
-                kind = "user" if record is user else "group"
                 shown = {
                     "account": name,
-                    "kind": kind,
-                    "state": state,
+                    "kind": "user" if isinstance(record, User) else "group",
+                    "state": _state(record),
                     "rights": given.get(name, []),
                 }
-                yield shown | {"former_names": former[name]} if name in former else shown
+                if name in former:
+                    shown["former_names"] = former[name]
+                yield shown
         for name in (OPERATOR, EVERYBODY, ALL_ACCOUNTS):
             if name in given:
                 yield {"account": name, "kind": "", "state": "", "rights": given[name]}
@@ -111,33 +90,34 @@ class Rights:
         for holder, record in self._now().items():
             for name, token in sorted(tokens_of(record).items()):
                 made_ms = self._made_ms[token.sha256]
+                end = token.expires_at or token.ends
                 yield {
                     "token": f"{holder}/{name}",
                     "may": " ".join((token.may, *token.refs)),
                     "made": datetime.fromtimestamp(made_ms / 1000, UTC).date().isoformat(),
                     "age_days": max(0, now_ms - made_ms) // 86_400_000,
-                    "ends": (end := token.expires_at or token.ends) and end.isoformat(),
+                    "ends": end and end.isoformat(),
                     "made_by": token.by,
                 }
             for name, key in sorted(keys_of(record).items()):
-                may = " ".join((key.may, *key.refs))
-                key_of = {
+                yield {
                     "token": f"{holder}/{name} (SSH key)",
-                    "may": may,
+                    "may": " ".join((key.may, *key.refs)),
                     "made": None,
                     "age_days": None,
+                    "ends": key.ends and key.ends.isoformat(),
+                    "made_by": key.by,
                 }
-                yield {**key_of, "ends": key.ends and key.ends.isoformat(), "made_by": key.by}
-            for name, job in sorted(
-                record.jobs.items() if isinstance(record, RepositoryRecord) else ()
-            ):
-                job_of = {
+            jobs = record.jobs if isinstance(record, RepositoryRecord) else {}
+            for name, job in sorted(jobs.items()):
+                yield {
                     "token": f"{holder}/{name} (CI job)",
                     "may": job.may,
                     "made": None,
                     "age_days": None,
+                    "ends": None,
+                    "made_by": job.by,
                 }
-                yield {**job_of, "ends": None, "made_by": job.by}
 
     def _now(self) -> Mapping[str, Record]:
         return {
@@ -147,12 +127,36 @@ class Rights:
         }
 
     def _whole(self, record: Record) -> Record:
-        fields = {
-            field: {
-                key: value
-                for key, (_, value) in sorted(self._parts[part.id].items())
-                if value is not None
-            }
-            for field, part in parts_of(record).items()
-        }
+        fields = {}
+        for field, part in parts_of(record).items():
+            entries = sorted(self._parts[part.id].items())
+            fields[field] = {key: value for key, (_, value) in entries if value is not None}
         return with_fields(record, fields)
+
+
+def _state(record: User | Group) -> str:
+    if isinstance(record, Group):
+        return ""
+    if record.disabled:
+        return "locked out"
+    return "cluster admin" if record.admin else ""
+
+
+def _rights_in(name: str, record: Record, renames: Mapping[str, str]) -> Iterator[tuple[str, str]]:
+    """Yields the holder and a description of each right that the record gives."""
+    if isinstance(record, RepositoryRecord | Group):
+        roles = record.members if isinstance(record, Group) else record.grants
+        where = f"on {name}" if "/" in name else f"in {name}"
+        for who, role in roles.items():
+            yield renames.get(who, who), f"{role} {where}"
+    if isinstance(record, User):
+        for issuer, subject in record.links.items():
+            yield name, f"login at {issuer}: {subject}"
+    if isinstance(record, Hook):
+        notifies = f"{name} notifies {record.target} of {' '.join(record.repos)}"
+        yield renames.get(record.by, record.by), notifies
+    if isinstance(record, RepositoryRecord) and record.visibility != "private":
+        readers = EVERYBODY if record.public else ALL_ACCOUNTS
+        yield readers, f"read on {name}"
+    if isinstance(record, Group) and record.writers_create:
+        yield name, "its writers create repositories"

@@ -118,9 +118,8 @@ class Csv:
             for value in values
         ]
         quoted = any(";" in cell for cell in cells)
-        csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL).writerow(
-            cells
-        )
+        writer = csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL)
+        writer.writerow(cells)
 
     def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
         pass

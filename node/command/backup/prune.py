@@ -40,14 +40,10 @@ def prune(
         "files_removed": pruned.files,
         "bytes_freed": pruned.size_bytes,
     }
-    backups = (
-        f"backup{'s' * (len(pruned.removed) > 1)} {some(pruned.removed)}"
-        if pruned.removed
-        else "no backup"
-    )
-    told = (
-        f"{'would remove' if dry_run else 'removed'} {backups} and {counted(pruned.files, 'file')}"
-    )
+    noun = "backups" if len(pruned.removed) > 1 else "backup"
+    backups = f"{noun} {some(pruned.removed)}" if pruned.removed else "no backup"
+    verb = "would remove" if dry_run else "removed"
+    told = f"{verb} {backups} and {counted(pruned.files, 'file')}"
     told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
     output.result(result, "\n".join([told, *notices(path, pruned.protected, pruned.last_copies)]))
     return result

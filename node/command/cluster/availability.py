@@ -111,7 +111,8 @@ class Availability:
                 )
                 limit = HEALTHY_PAGES_MAX if all_work and not self._every else None
                 pages = list(islice(stranded_pages(self.by_id[self.working[0]].url), limit))
-                found, self.is_sampled = in_order(pages), pages[-1].next is not None
+                found = in_order(pages)
+                self.is_sampled = pages[-1].next is not None
         return [each for each in found if len(self.intact(each)) < majority(len(each.voters))]
 
     def intact(self, repository: Stored) -> list[str]:

@@ -133,7 +133,9 @@ def _fix(listed: ListedNodes, members: Members, region: str, local: bool) -> str
         steps.append(f"gitquorum node replicas {ENOUGH}")
     if not steps:
         return f"to follow the progress: {_WATCH}"
-    nodes = "" if missing <= 0 else ", add a node" if missing == 1 else f", add {missing} nodes"
+    nodes = ""
+    if missing > 0:
+        nodes = ", add a node" if missing == 1 else f", add {missing} nodes"
     return f"to survive a failure{nodes}: {' && '.join(steps)}"
 
 

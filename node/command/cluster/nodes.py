@@ -320,7 +320,11 @@ def watch(url: str, output: Output) -> ListedNodes:
     shown = ""
     before = list[str]()
     changed_at = time.monotonic()
-    while not (listed := survey(url))["settled"]:
+    while True:
+        listed = survey(url)
+        if listed["settled"]:
+            return listed
+
         states = (
             (each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"]
         )
@@ -331,6 +335,7 @@ def watch(url: str, output: Output) -> ListedNodes:
         if line != shown:
             shown = line
             output.progress(shown)
+
         left = [_moving(each) for each in listed["nodes"]]
         if left != before:
             before = left
@@ -344,7 +349,6 @@ def watch(url: str, output: Output) -> ListedNodes:
                 )
             changed_at = time.monotonic()
         time.sleep(2 * POLL_S)
-    return listed
 
 
 def _obstacle(url: str, listed: ListedNodes) -> str:

@@ -54,13 +54,13 @@ def _remaining_secrets(node: str, *, tls: bool) -> str:
             f"The key of {node} is retired, but its machine still holds the shared keys. "
             "Unless you erase its disk, replace them:"
         ),
-        *[
-            (
-                "  gitquorum ca rotate      # with the key of the cluster's CA, "
-                "it can pose as any node to clients"
-            )
-        ]
-        * tls,
+    ]
+    if tls:
+        lines.append(
+            "  gitquorum ca rotate      # with the key of the cluster's CA, "
+            "it can pose as any node to clients"
+        )
+    lines += [
         (
             "  gitquorum ssh rotate     # with the host keys, "
             "it can pose as the cluster to SSH clients"

@@ -75,13 +75,16 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
     cluster = home.load()
     nodes = node_statuses(home)
     remote = isinstance(home, RemoteHome)
-    broker = broker_status(home, cluster) | (_reported_broker(nodes) if remote else {})
-    serving = sorted(
-        (node for node in nodes if node["serving"]), key=lambda node: not node["ready"]
-    )
+    broker = broker_status(home, cluster)
+    if remote:
+        broker |= _reported_broker(nodes)
+    serving = [node for node in nodes if node["serving"]]
+    serving.sort(key=lambda node: not node["ready"])
     repositories, more = _repositories([node["url"] for node in serving])
     versions = summarize(node["health"] for node in nodes)
     copies = copies_at(serving[0]["url"], local=not remote and home.exists) if serving else None
+    reports = {node["url"]: node["health"] or {} for node in nodes if node["serving"]}
+
     state: ClusterStatus = {
         "cluster": cluster.name,
         "directory": None if remote else str(home.folder),
@@ -92,10 +95,7 @@ def status(home: PartialCluster, output: Output) -> ClusterStatus:
         "broker": broker,
         "repositories": repositories,
         "more_repositories": more,
-        "outposts": outposts.survey(
-            {node["url"]: node["health"] or {} for node in nodes if node["serving"]},
-            REPOSITORIES_MAX,
-        ),
+        "outposts": outposts.survey(reports, REPOSITORIES_MAX),
     }
     shown = link.status(home, cluster)
     if shown:
@@ -114,14 +114,11 @@ def node_statuses(home: Home) -> list[NodeStatus]:
         ]
         seen_by = {peer["node_id"]: name for name, peer in links if peer["state"] == "alive"}
         for node in nodes:
-            if not node["serving"] and (name := seen_by.get(node["id"])):
-                node.update(
-                    {
-                        "running": True,
-                        "seen_by": name,
-                        "reason": f"{name} reaches it, but from here {node['reason']}",
-                    }
-                )
+            witness = seen_by.get(node["id"])
+            if witness and not node["serving"]:
+                node["running"] = True
+                node["seen_by"] = witness
+                node["reason"] = f"{witness} reaches it, but from here {node['reason']}"
     return nodes
 
 
@@ -199,21 +196,17 @@ def _repositories(urls: list[str]) -> tuple[list[RepositoryStatus], bool]:
         if error.code is not Exit.UNAVAILABLE:
             raise
         return [], True  # the status table already shows why the node is unavailable
-    return [
-        {**repo, "replicas": answer.body_as(Replicas).get("replicas", []) if answer.ok else []}
-        for repo, answer in zip(found, asked, strict=True)
-    ], more
+
+    repositories: list[RepositoryStatus] = []
+    for repo, answer in zip(found, asked, strict=True):
+        replicas = answer.body_as(Replicas).get("replicas", []) if answer.ok else []
+        repositories.append({**repo, "replicas": replicas})
+    return repositories, more
 
 
 def _human(state: ClusterStatus) -> Group:
     nodes = [
-        (
-            node["id"],
-            node["url"],
-            node["pid"],
-            "ready" if node["ready"] else _word(node),
-            node["reason"],
-        )
+        (node["id"], node["url"], node["pid"], _condition(node), node["reason"])
         for node in state["nodes"]
     ]
     parts: list[Any] = [table(("node", "url", "pid", "state", "reason"), nodes), ""]
@@ -221,51 +214,31 @@ def _human(state: ClusterStatus) -> Group:
         parts += [Text(str(Copies(**copies))), ""]
     lacking = [node["id"] for node in state["nodes"] if node["ready"] and _lacks_history(node)]
     if lacking:
-        parts += [
-            (
-                f"not all past changes are downloaded yet on {', '.join(lacking)}: "
-                "do not remove another disk until then"
-            ),
-            "",
-        ]
+        warning = (
+            f"not all past changes are downloaded yet on {', '.join(lacking)}: "
+            "do not remove another disk until then"
+        )
+        parts += [warning, ""]
+
     regions = _regions(state["nodes"])
     if regions:
         parts += [*regions, ""]
     if state["outposts"]:
         parts += [outposts.table_of(state["outposts"]), ""]
-    repairs = [
-        f"{node['id']}: {said}"
-        for node in state["nodes"]
-        if (said := (node["health"] or {}).get("last_repair"))
-    ]
+
+    repairs = _reported(state["nodes"], "last_repair")
     if repairs:
         parts += ["damage found on disk and repaired:", *repairs, ""]
-    done = [
-        f"{node['id']}: {said}"
-        for node in state["nodes"]
-        if (said := (node["health"] or {}).get("maintenance"))
-    ]
-    if done:
-        parts += ["maintenance since each node started:", *done, ""]
+    maintenance = _reported(state["nodes"], "maintenance")
+    if maintenance:
+        parts += ["maintenance since each node started:", *maintenance, ""]
+
     versions = summarize(node["health"] for node in state["nodes"])
     if versions:
-        parts.append(
-            Text(f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail)
-        )
-    broker = state["broker"]
-    down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
-    lost = [node["id"] for node in state["nodes"] if _has_lost_broker(node)]
-    if lost and not down:
-        down = f"  NOT WORKING for {', '.join(lost)}"
-    parts.append(f"broker: {broker['title']}{down}")
-    if "link" in state:
-        parts.append(link.summary(state["link"]))
-    if broker["management_url"]:
-        parts.append(
-            "management: {management_url}  user {management_user}, password in {passwords}".format_map(
-                broker
-            )
-        )
+        line = f"{versions.detail}: {versions.fix}" if versions.fix else versions.detail
+        parts.append(Text(line))
+    parts += _broker_and_link(state)
+
     if state["repositories"]:
         listed = [
             replica["node_id"] for repo in state["repositories"] for replica in repo["replicas"]
@@ -275,6 +248,31 @@ def _human(state: ClusterStatus) -> Group:
     if state["more_repositories"]:
         parts.append("… and more: gitquorum repo list")
     return Group(*parts)
+
+
+def _reported(nodes: list[NodeStatus], field: str) -> list[str]:
+    """One line for each node whose health report has a value in ``field``."""
+    return [
+        f"{node['id']}: {said}" for node in nodes if (said := (node["health"] or {}).get(field))
+    ]
+
+
+def _broker_and_link(state: ClusterStatus) -> list[str]:
+    broker = state["broker"]
+    down = "" if broker["running"] in (None, True) else "  NOT RUNNING"
+    lost = [node["id"] for node in state["nodes"] if _has_lost_broker(node)]
+    if lost and not down:
+        down = f"  NOT WORKING for {', '.join(lost)}"
+
+    lines = [f"broker: {broker['title']}{down}"]
+    if "link" in state:
+        lines.append(link.summary(state["link"]))
+    if broker["management_url"]:
+        lines.append(
+            f"management: {broker['management_url']}  user {broker['management_user']}, "
+            f"password in {broker['passwords']}"
+        )
+    return lines
 
 
 def _regions(nodes: list[NodeStatus]) -> list[str]:
@@ -290,9 +288,8 @@ def _regions(nodes: list[NodeStatus]) -> list[str]:
         count = sum(each["read_replicas"] for each in members)
         if count:
             behind_s = max(each["behind_s"] for each in members)
-            line += f"; {counted(count, 'read replica')}, " + (
-                f"{behind_s:,.0f} s behind" if behind_s else "current"
-            )
+            lag = f"{behind_s:,.0f} s behind" if behind_s else "current"
+            line += f"; {counted(count, 'read replica')}, {lag}"
         lines.append(line)
     return lines
 
@@ -306,7 +303,9 @@ def _lacks_history(node: NodeStatus) -> bool:
     return (node["health"] or {}).get("history_whole") is False
 
 
-def _word(node: NodeStatus) -> str:
+def _condition(node: NodeStatus) -> str:
+    if node["ready"]:
+        return "ready"
     if node["serving"]:
         return "not ready to write"
     return "silent" if node["running"] else "down"
@@ -315,20 +314,15 @@ def _word(node: NodeStatus) -> str:
 def _versions_table(repositories: list[RepositoryStatus], names: list[str]) -> Table:
     if len(names) <= COLUMNS_MAX:
         return table(("repository", *names), [_replica_row(repo, names) for repo in repositories])
-    return table(
-        ("repository", "copies"), [(repo["repo_id"], _copies(repo)) for repo in repositories]
-    )
+    rows = [(repo["repo_id"], _copies(repo)) for repo in repositories]
+    return table(("repository", "copies"), rows)
 
 
 def _copies(repo: RepositoryStatus) -> str:
     names = [replica["node_id"] for replica in repo["replicas"]]
-    return (
-        ", ".join(
-            f"{name} {cell}"
-            for name, cell in zip(names, _replica_row(repo, names)[1:], strict=True)
-        )
-        or "?"
-    )
+    cells = _replica_row(repo, names)[1:]
+    copies = [f"{name} {cell}" for name, cell in zip(names, cells, strict=True)]
+    return ", ".join(copies) or "?"
 
 
 def _replica_row(repo: RepositoryStatus, names: list[str]) -> list[str]:
@@ -336,7 +330,10 @@ def _replica_row(repo: RepositoryStatus, names: list[str]) -> list[str]:
     cells = [repo["repo_id"]]
     for name in names:
         replica = by_node.get(name)
-        version = replica.get("version") if replica else None
-        state = replica.get("state", "") if replica else "" if by_node else "?"
+        if not replica:
+            cells.append("" if by_node else "?")
+            continue
+        version = replica.get("version")
+        state = replica.get("state", "")
         cells.append(f"v{version} {state}" if version is not None else state)
     return cells

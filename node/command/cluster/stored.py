@@ -43,7 +43,8 @@ def stranded_pages(url: str, voter: str = "") -> Iterator[StoredPage]:
     while after is not None:
         answer = get(url, f"/-/stranded?{urlencode({'after': after, 'voter': voter})}", TIMEOUT_S)
         body = answer.require("cannot list the repositories that have lost their majority")
-        yield (page := msgspec.convert(body, StoredPage))
+        page = msgspec.convert(body, StoredPage)
+        yield page
         after = page.next
 
 

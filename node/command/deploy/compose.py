@@ -4,12 +4,12 @@ needs.
     .env                       beside compose.yaml: where the secrets are, who may read them, ports;
                                no secret in it
     .gitquorum-compose/        mode 0700
-      passwords.json           the broker users' passwords    ┐ the sources, which are generated only once
-      node-1/hook.key ssh.key  keys for webhooks and SSH      │
+      passwords.json           the broker users' passwords    ┐ the sources, which are
+      node-1/hook.key ssh.key  keys for webhooks and SSH      │ generated only once
       node-1/key.pem           a node's private key           ┘
       node-1/node.toml         its configuration              ┐
-      broker/definitions.json  vhost, users, limits, queues   │ derived from the sources, and recreated if removed
-      broker/rabbitmq.conf                                    │
+      broker/definitions.json  vhost, users, limits, queues   │ derived from the sources,
+      broker/rabbitmq.conf                                    │ and recreated if removed
       broker/erlang.cookie     the broker cluster's cookie    ┘
       observability/           with --observability: see ``node.command.observability.containers``
 
@@ -427,19 +427,19 @@ class _Project:
         }
 
     def _wanted(self, kind: Kind) -> dict[str, str]:
-        return {
+        wanted = {
             "GITQUORUM_SECRETS": f"./{FOLDER}",
             "GITQUORUM_UID": str(self._uid()),
             **self._ports(),
             "GITQUORUM_MANAGEMENT_PORT": str(self._options.management_port),
             **self._options.images,
-            **(watchers.PORTS if self._options.observability else {}),
-            **(
-                {"COMPOSE_PROFILES": ",".join(profiles)}
-                if (profiles := self._profiles(kind))
-                else {}
-            ),
         }
+        if self._options.observability:
+            wanted.update(watchers.PORTS)
+        profiles = self._profiles(kind)
+        if profiles:
+            wanted["COMPOSE_PROFILES"] = ",".join(profiles)
+        return wanted
 
     def _complete_env(self, kind: Kind) -> None:
         """Adds what the file lacks even if the environment has it, because the next shell may

@@ -130,12 +130,12 @@ def init(
             )
         made = init_helm(
             Path.cwd(),
-            given.helm,
-            given.nodes,
-            given.url or [],
-            given.cluster,
-            output,
-            given.removed or [],
+            target=given.helm,
+            pods=given.nodes,
+            urls=given.url or [],
+            cluster=given.cluster,
+            output=output,
+            removed=given.removed or [],
         )
     elif given.compose:
         made = init_compose(Path.cwd(), _compose_options(context, given, receiver), output)
@@ -177,15 +177,16 @@ def _compose_options(
         raise CommandError("--compose writes to the current folder: omit --directory", Exit.USAGE)
     named = {"BASE_IMAGE": given.base_image, "RABBITMQ_IMAGE": given.rabbitmq_image}
     images = {name: image for name, image in named.items() if image}
-    numbers = given.nodes, given.base_port, given.management_port
     return ComposeOptions(
-        *numbers,
-        given.cluster,
-        given.broker_cluster,
-        images,
-        given.access,
-        given.observability,
-        receiver,
+        nodes=given.nodes,
+        base_port=given.base_port,
+        management_port=given.management_port,
+        name=given.cluster,
+        broker_cluster=given.broker_cluster,
+        images=images,
+        access=given.access,
+        observability=given.observability,
+        receiver=receiver,
     )
 
 

@@ -136,12 +136,12 @@ def _node_toml(
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
-        *["# ssh_port = 3021  # turns on git over SSH: docs/use/git.md"]
-        * ("ssh_port" not in settings),
-        *(
-            f"{name} = {toml_string(value) if isinstance(value, str) else value}"
-            for name, value in settings.items()
-        ),
+    ]
+    if "ssh_port" not in settings:
+        lines.append("# ssh_port = 3021  # turns on git over SSH: docs/use/git.md")
+    for name, value in settings.items():
+        lines.append(f"{name} = {toml_string(value) if isinstance(value, str) else value}")
+    lines += [
         'data_dir = "data"',
         'private_key = "key.pem"',
         'tls_certificate = "cert.pem"',
@@ -204,7 +204,8 @@ def start_commands(folder: Path) -> list[str]:
 
 
 UNIT = """\
-# Root must own the unit that systemd reads, because whoever can write it can become root. Install a copy:
+# Root must own the unit that systemd reads, because whoever can write it can become root. \
+Install a copy:
 #   install -m 644 gitquorum.service /etc/systemd/system/
 [Unit]
 Description=gitquorum ({url})

@@ -53,9 +53,9 @@ class Loss:
 def shown_losses(losses: Sequence[Loss]) -> list[str]:
     lines = [f"MAY BE LOST: {loss}" for loss in losses[:LOSSES_SHOWN]]
     more = len(losses) - LOSSES_SHOWN
-    return lines + [f"MAY BE LOST: pushes to {more:,} more repositories, which --json lists"] * (
-        more > 0
-    )
+    if more > 0:
+        lines.append(f"MAY BE LOST: pushes to {more:,} more repositories, which --json lists")
+    return lines
 
 
 @dataclass(frozen=True, slots=True)

@@ -200,12 +200,10 @@ def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
 
 
 def _is_empty(report: Health) -> bool:
-    return report["standing"] in ("new", "rejoining") and received(
-        report.get("standing_code"), report["standing_reason"]
-    ) in (
-        Reason.EMPTIED,
-        Reason.RESET,
-    )
+    if report["standing"] not in ("new", "rejoining"):
+        return False
+    reason = received(report.get("standing_code"), report["standing_reason"])
+    return reason in (Reason.EMPTIED, Reason.RESET)
 
 
 def _resets(nodes: Iterable[str], option: str) -> tuple[str, ...]:

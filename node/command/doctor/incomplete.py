@@ -14,8 +14,10 @@ from node.client.rest import NodeSilent, at_once, get
 from node.command.doctor.check import Check, Statuses
 from node.command.repo.repositories import LIST_MAX
 
-SEARCH_S, REQUEST_S = 5.0, 2.0
-"""The time limits for checking all repositories, and for a single request."""
+SEARCH_S = 5.0
+"""The time limit for checking all repositories."""
+REQUEST_S = 2.0
+"""The time limit for a single request."""
 REPOSITORIES_SHOWN = 50
 
 

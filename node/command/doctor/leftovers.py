@@ -48,10 +48,11 @@ def _check(left: Leftover) -> Check:
     name = left["name"]
     count = left["count"]
     successor = left["cluster_admin"]
-    detail = f"{name} was removed, and has left: " + "; ".join(
-        each["text"] for each in left["effects"][:EFFECTS_SHOWN]
-    )
-    detail += f"; and at least {count - EFFECTS_SHOWN:,} more" * (count > EFFECTS_SHOWN)
+    effects = "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
+    detail = f"{name} was removed, and has left: {effects}"
+    if count > EFFECTS_SHOWN:
+        detail += f"; and at least {count - EFFECTS_SHOWN:,} more"
+
     command = f"gitquorum user remove {name}"
     review = f"review it with {command} --dry-run"
     if not successor:
@@ -62,9 +63,8 @@ def _check(left: Leftover) -> Check:
         return Check("removed names", "note", detail, fix)
     revoked = "credentials, locks and the webhooks that cannot be handed over"
     fix = f"{review}; the next command revokes {revoked}, and hands the rest to {successor}"
-    return Check(
-        "removed names", "note", detail, fix, (f"{command} --yes --revoke --hand-over {successor}",)
-    )
+    hand_over = f"{command} --yes --revoke --hand-over {successor}"
+    return Check("removed names", "note", detail, fix, (hand_over,))
 
 
 def unfinished_renames(statuses: Statuses) -> list[Check]:

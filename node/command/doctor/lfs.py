@@ -15,9 +15,10 @@ from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
 from node.config import Config
 
-SEARCH_S, REQUEST_S = 3.0, 3.0
-"""The time limits for the whole search for missing files, and for one request.
-Nodes cache the results for the next run."""
+SEARCH_S = 3.0
+"""The time limit for the whole search for missing files. Nodes cache results for the next run."""
+REQUEST_S = 3.0
+"""The time limit for a single request."""
 REPOSITORIES_SHOWN = 50
 
 

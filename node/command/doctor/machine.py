@@ -156,12 +156,10 @@ def files_readable(folder: Path) -> list[Check]:
         owner = folder.stat()
     except (ValueError, OSError):
         return []  # another check reports this
-    named = (path for name in PATHS if (path := getattr(config, name)) and os.path.exists(path))
-    files = [
-        folder / "node.toml",
-        *named,
-        *(each for each in (folder / "ca.pem", folder / "ca.key") if each.exists()),
-    ]
+    configured = (getattr(config, name) for name in PATHS)
+    files = [folder / "node.toml"]
+    files += (path for path in configured if path and os.path.exists(path))
+    files += (path for path in (folder / "ca.pem", folder / "ca.key") if path.exists())
     with as_owner_of(folder):
         unreadable = [path for path in files if not os.access(path, os.R_OK)]
     if folder == system_path(NODE_FOLDER):

@@ -34,11 +34,8 @@ def peers_connected(statuses: Statuses) -> list[Check]:
     } - named
     checks = []
     for name, peer in links:
-        if (
-            peer["state"] == "alive"
-            or name in unlisted
-            or (target := serving.get(peer["node_id"])) is None
-        ):
+        target = serving.get(peer["node_id"])
+        if peer["state"] == "alive" or name in unlisted or target is None:
             continue
         standing = (statuses[target]["health"] or {}).get("standing", "member")
         if standing == "stopped" or (
@@ -89,11 +86,8 @@ def moved_back(home: Home, statuses: Statuses) -> list[Check]:
     }
     checks = []
     for node in statuses:
-        if (
-            node != own
-            and node.id not in reached
-            and (url := configured.get(node.id, node.url)) != node.url
-        ):
+        url = configured.get(node.id, node.url)
+        if node != own and node.id not in reached and url != node.url:
             with suppress(NodeSilent), trust.trusting(trust.ca_file(own.url)):
                 if request(url, "GET", "/livez", timeout_s=REQUEST_TIMEOUT_S, unknown=True).ok:
                     detail = (
@@ -104,9 +98,8 @@ def moved_back(home: Home, statuses: Statuses) -> list[Check]:
                         f"if {node.id} has moved back, and that is not an old copy of it, "
                         "record the address"
                     )
-                    checks.append(
-                        Check("addresses", "problem", detail, fix, (_update(node.id, url, own.id),))
-                    )
+                    command = _update(node.id, url, own.id)
+                    checks.append(Check("addresses", "problem", detail, fix, (command,)))
     return checks
 
 
@@ -123,11 +116,9 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
     The node itself may not know, because its peers no longer contact it."""
     own = next((node for node in statuses if node.folder == home.folder), None)
     peers = [node for node, state in statuses.items() if node != own and state["serving"]]
-    if (
-        own is None
-        or not peers
-        or any("node_id" in (statuses[node]["health"] or {}) for node in peers)
-    ):
+    if own is None or not peers:
+        return []
+    if any("node_id" in (statuses[node]["health"] or {}) for node in peers):
         return []
     with suppress(NodeSilent):
         if all(Symptom.KEY_UNKNOWN.shown_by(get(node.url, "/whoami").reason) for node in peers):
@@ -135,9 +126,9 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
                 f"the other nodes refuse the key of {own.id}: it was removed or never added, "
                 "or its key was replaced"
             )
+            stop = "gitquorum uninstall" if is_here(own) else " && ".join(own.installation.stop)
             fix = (
-                "if it was removed, stop it "
-                f"({'gitquorum uninstall' if is_here(own) else ' && '.join(own.installation.stop)}) "
+                f"if it was removed, stop it ({stop}) "
                 "and erase its disk; it can return only under a new name (docs/run/scaling.md)"
             )
             return [Check("removed", "problem", detail, fix)]

@@ -190,8 +190,10 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
         return problem(
             "wait for it (gitquorum status), unless another finding says that it needs help"
         )
-    if (state["health"] or {}).get("write_ready") and (degraded := _degraded(node, state)):
-        return degraded
+    if (state["health"] or {}).get("write_ready"):
+        degraded = _degraded(node, state)
+        if degraded:
+            return degraded
     return problem(
         "bring back the other nodes, or the network between them; "
         "gitquorum status shows which are missing"

@@ -34,23 +34,23 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
     serving = [node for node, state in statuses.items() if state["serving"]]
     regions = {node: (statuses[node]["health"] or {}).get("region") for node in serving}
     views: dict[str, dict[ClusterNode, OutpostInfo]] = {}
-    for node, outposts in zip(serving, at_once(_listed, serving) if serving else (), strict=True):
+    answers = at_once(_listed, serving) if serving else ()
+    for node, outposts in zip(serving, answers, strict=True):
         for outpost in outposts:
             views.setdefault(outpost["id"], {})[node] = outpost
+
     found = []
     for _, seen in sorted(views.items()):
         # Prefer reports from the outpost's own region, because they are the newest. If there are
         # none, use the other reports.
-        nodes = [node for node, view in seen.items() if regions[node] == view["region"]] or list(
-            seen
-        )
+        in_region = [node for node, view in seen.items() if regions[node] == view["region"]]
+        nodes = in_region or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
-        found += _findings(
-            outpost, max((view["state"] for view in seen.values()), key=_STATES.index), nodes
-        )
-    return found or (
-        [_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")] if views else []
-    )
+        state = max((view["state"] for view in seen.values()), key=_STATES.index)
+        found += _findings(outpost, state, nodes)
+    if views and not found:
+        return [_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")]
+    return found
 
 
 def _listed(node: ClusterNode) -> list[OutpostInfo]:
@@ -144,10 +144,9 @@ def _conflicts(outpost: OutpostInfo, name: str) -> list[Check]:
     if not outpost["conflicts"]:
         return []
     held = outpost["policy"] == "manual"
-    detail = (
-        f"{name} has {counted(outpost['conflicts'], 'conflict')}"
-        + ", which the policy manual leaves to a person" * held
-    )
+    detail = f"{name} has {counted(outpost['conflicts'], 'conflict')}"
+    if held:
+        detail += ", which the policy manual leaves to a person"
     fix = (
         "merge in a clone, with the commands from: "
         f"gitquorum repo conflicts {quote(outpost['repo_id'])}"

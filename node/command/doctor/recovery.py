@@ -295,16 +295,11 @@ def _silent(names: Sequence[str]) -> str:
 
 
 def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
-    folders = [
-        str(place.folder)
-        for name in names
-        if (place := cluster.by_id.get(name)) and not place.address
-    ]
-    return (
-        f"put back {', '.join(folders)}"
-        if folders
-        else f"start {', '.join(names)}, or restore the network"
-    )
+    places = (cluster.by_id.get(name) for name in names)
+    folders = [str(place.folder) for place in places if place and not place.address]
+    if folders:
+        return f"put back {', '.join(folders)}"
+    return f"start {', '.join(names)}, or restore the network"
 
 
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:

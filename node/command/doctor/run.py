@@ -104,12 +104,13 @@ def doctor(
     # Only gitquorum up starts a broker on this machine.
     if not remote and not home.config.is_file():
         findings += machine.broker_available()
+
+    cluster = None
     if remote:
         try:
             cluster = home.load()
         except (NodeSilent, CommandError) as error:
             findings = [Check("nodes", "problem", str(error), _CHECK_LOGIN)]
-            cluster = None
     elif home.exists:
         cluster, removed = _without_removed(home.load())
         present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))
@@ -122,47 +123,15 @@ def doctor(
             if node.folder == home.folder
         ]
         findings += machine.installed_unit(home.folder) + machine.files_readable(home.folder)
-    elif (project := home.folder.with_name(compose.FOLDER)).is_dir():
-        findings += [
-            Check(
-                "nodes",
-                "note",
-                "they run in containers",
-                "docker compose exec node-1 gitquorum doctor",
-            )
-        ]
-        findings += [
-            alerts.alert_receiver(
-                project / containers.FOLDER / containers.ALERTMANAGER, "--compose --observability"
-            )
-        ]
-        cluster = None
     else:
-        findings += running.ports_free(
-            [home.local_node(f"node-{number + 1}", PORT + number) for number in range(3)]
-        )
-        findings += [disks.writable(home.folder)]
-        findings += [
-            Check(
-                "nodes",
-                "note",
-                "no cluster was checked",
-                "gitquorum login URL, or for a local one: gitquorum up",
-            )
-        ]
-        cluster = None
+        findings += _without_cluster(home)
+
     if cluster is not None:
-        findings += settings.cached_rights(cluster)
-        findings += (
-            settings.copies_of_messages(cluster)
-            + alerts.alerts_delivered(home)
-            + lfs.large_bodies(home, cluster)
-        )
-        findings += journals.journals_moved_aside(cluster) + founding.data_kept_aside(cluster)
-        findings += [] if remote else rotation.shared_keys(home)
+        findings += _of_files(home, cluster)
         findings += _of_nodes(home, cluster, findings, every=every)
     healthy = all(each.state != "problem" for each in findings)
     findings += [nodes.removed(node, healthy=healthy) for node in removed]
+
     findings = [
         replace(each, commands=tuple(_for_folder(home, line) for line in each.commands))
         for each in findings
@@ -171,6 +140,41 @@ def doctor(
     problems = sum(finding.state == "problem" for finding in findings)
     if problems:
         raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
+
+
+def _without_cluster(home: Home) -> list[Check]:
+    """Checks a Compose project if there is one, or else whether a local cluster could start."""
+    project = home.folder.with_name(compose.FOLDER)
+    if project.is_dir():
+        fix = "docker compose exec node-1 gitquorum doctor"
+        alertmanager = project / containers.FOLDER / containers.ALERTMANAGER
+        return [
+            Check("nodes", "note", "they run in containers", fix),
+            alerts.alert_receiver(alertmanager, "--compose --observability"),
+        ]
+
+    planned = [home.local_node(f"node-{number + 1}", PORT + number) for number in range(3)]
+    fix = "gitquorum login URL, or for a local one: gitquorum up"
+    return [
+        *running.ports_free(planned),
+        disks.writable(home.folder),
+        Check("nodes", "note", "no cluster was checked", fix),
+    ]
+
+
+def _of_files(home: Home, cluster: Cluster) -> list[Check]:
+    """Checks the cluster's settings and keys, and looks for data that was set aside."""
+    found = [
+        *settings.cached_rights(cluster),
+        *settings.copies_of_messages(cluster),
+        *alerts.alerts_delivered(home),
+        *lfs.large_bodies(home, cluster),
+        *journals.journals_moved_aside(cluster),
+        *founding.data_kept_aside(cluster),
+    ]
+    if not isinstance(home, RemoteHome):
+        found += rotation.shared_keys(home)
+    return found
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
@@ -194,14 +198,12 @@ def _of_nodes(
     found = founding.one_cluster(statuses)
     if any(each.state == "problem" for each in found):
         return found
-    found += [
-        each
-        for check in _NODES
-        for each in check(statuses)
-        if not (link_down and each.check == "peers")
-    ]
+
+    for check in _NODES:
+        found += [each for each in check(statuses) if not (link_down and each.check == "peers")]
     found += network.moved_back(home, statuses)
     found += incomplete.repositories_complete(statuses, every=every)
+
     problems = [each for each in (*earlier, *found) if each.state == "problem"]
     full = {
         node.id: state["reason"] or "" for node, state in statuses.items() if nodes.is_full(state)
@@ -212,27 +214,27 @@ def _of_nodes(
         for each in problems
         if each.check not in ("outposts", "rotation")
     )
-    found += (way_out := recovery.way_out(available, blocked=blocked or bool(full)))
+    way_out = recovery.way_out(available, blocked=blocked or bool(full))
+    found += way_out
     may_drain = len(full) == 1 and not (problems or way_out)
-    found += [
-        recovery.full_disk(available, name, reason, may_drain=may_drain)
-        for name, reason in full.items()
-    ]
-    found += nodes.enough_copies(
-        available.survey, local=not isinstance(home, RemoteHome) and home.exists
-    )
+    for name, reason in full.items():
+        found.append(recovery.full_disk(available, name, reason, may_drain=may_drain))
+
+    local = not isinstance(home, RemoteHome) and home.exists
+    found += nodes.enough_copies(available.survey, local=local)
     found += nodes.zones_known(available.survey)
     if available.is_sampled:
         detail = "all nodes work, so only the first repositories were checked for a majority"
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
+
     # These must not block recovery advice.
-    found += lfs.never_uploaded(statuses) + webhooks.hooks_run(statuses)
-    found += machine.nightly_backups(statuses) + founding.rescued(statuses)
-    return (
-        found
-        + leftovers.unfinished_renames(statuses)
-        + leftovers.left_behind(statuses, every=every)
-    )
+    found += lfs.never_uploaded(statuses)
+    found += webhooks.hooks_run(statuses)
+    found += machine.nightly_backups(statuses)
+    found += founding.rescued(statuses)
+    found += leftovers.unfinished_renames(statuses)
+    found += leftovers.left_behind(statuses, every=every)
+    return found
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
@@ -257,10 +259,8 @@ def _for_folder(home: Home, command: str) -> str:
     """Adds ``-C FOLDER`` to a command, unless the command would find that folder by itself."""
     if not command.startswith("gitquorum ") or command.startswith("gitquorum -C "):
         return command
-    if (
-        isinstance(home, RemoteHome)
-        or home.folder == Path(os.environ.get("GITQUORUM_HOME") or FOLDER).absolute()
-    ):
+    default = Path(os.environ.get("GITQUORUM_HOME") or FOLDER)
+    if isinstance(home, RemoteHome) or home.folder == default.absolute():
         return command
     return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
 
@@ -268,17 +268,16 @@ def _for_folder(home: Home, command: str) -> str:
 def _text(findings: Sequence[Check], *, remote: bool) -> Group:
     """Formats the findings.
     Commands are printed below the table, so that their lines are not wrapped."""
-    rows = [
-        (f.state.upper() if f.state == "problem" else f.state, f.check, f.detail, f.fix)
-        for f in findings
-    ]
+    rows = []
     lines = []
-    for each in (each for each in findings if each.commands or each.elsewhere):
-        lines += [
-            "",
-            f"# {each.detail}",
-            *([f"# {each.fix}"] if not each.fix.startswith("gitquorum ") else []),
-        ]
+    for each in findings:
+        state = "PROBLEM" if each.state == "problem" else each.state
+        rows.append((state, each.check, each.detail, each.fix))
+        if not (each.commands or each.elsewhere):
+            continue
+        lines += ["", f"# {each.detail}"]
+        if not each.fix.startswith("gitquorum "):
+            lines.append(f"# {each.fix}")
         lines += (f"# {line}" for line in shown_losses(each.may_lose))
         lines += each.commands
         lines += (f"# {step.place}: {step.command}" for step in each.elsewhere)

@@ -48,7 +48,8 @@ def node_configuration(node: ClusterNode) -> Check:
             read_host_keys(config.ssh_host_keys)
     except KeyRefused as error:
         return Check("configuration", "problem", str(error), "docs/use/git.md, Host keys")
-    if certificate is not None and (found := certificate.validity.finding(datetime.now(UTC))):
+    found = None if certificate is None else certificate.validity.finding(datetime.now(UTC))
+    if found:
         commands = (_renew(node),) if found.renewable else ()
         return Check(
             "configuration",

@@ -72,7 +72,8 @@ class NodeHistory:
                     self.oids |= {
                         update["new"] for each in change["requests"] for update in each["updates"]
                     }
-                    self.version, self.digest = change["version"], change["digest"]
+                    self.version = change["version"]
+                    self.digest = change["digest"]
                 if page["next"] is None or not page["changes"]:
                     return True
         return False
@@ -118,13 +119,12 @@ class Doubts(threading.Thread):
             if doubt.pushed.new in oids:
                 doubt.outcome = "committed"
                 doubt.settled_at = now
-            elif doubt.pushed.txn and (said := self._reported_outcome(doubt.pushed.txn)):
-                doubt.outcome, doubt.settled_at = said, time.monotonic()
-            elif (
-                doubt.pushed.node == self._forgotten
-                and not doubt.pushed.txn
-                and version >= doubt.first_version + BEYOND
-            ):
+            elif doubt.pushed.txn:
+                outcome = self._reported_outcome(doubt.pushed.txn)
+                if outcome:
+                    doubt.outcome = outcome
+                    doubt.settled_at = time.monotonic()
+            elif doubt.pushed.node == self._forgotten and version >= doubt.first_version + BEYOND:
                 doubt.outcome = "never committed"
                 doubt.settled_at = now
 
@@ -140,7 +140,8 @@ class Doubts(threading.Thread):
         self.poll()
         for doubt in self.all():
             if doubt.settled_at is None and equal and not doubt.pushed.txn:
-                doubt.outcome, doubt.settled_at = "never committed", time.monotonic()
+                doubt.outcome = "never committed"
+                doubt.settled_at = time.monotonic()
         lost = [doubt for doubt in self.all() if doubt.outcome == "never committed"]
         if lost:
             oids = set().union(*(history.oids for history in self._histories if history.read()))
@@ -153,9 +154,9 @@ class Doubts(threading.Thread):
         for watcher in self._watchers:
             with suppress(NodeSilent):
                 answer = get(watcher.url, f"/transactions/{txn}", REQUEST_TIMEOUT_S)
-                if (
-                    answer.ok
-                    and (outcome := answer.body_as(TransactionState).get("outcome")) in CERTAIN
-                ):
+                if not answer.ok:
+                    continue
+                outcome = answer.body_as(TransactionState).get("outcome")
+                if outcome in CERTAIN:
                     return outcome
         return ""

@@ -178,7 +178,16 @@ def drill(
         stack.enter_context(_alone(home))
         interrupts = stack.enter_context(Interrupts())
         try:
-            return _run(home, targets, plan, kinds, skipped, rounds, output, interrupts)
+            return _run(
+                home,
+                targets,
+                plan,
+                kinds=kinds,
+                skipped=skipped,
+                rounds=rounds,
+                output=output,
+                interrupts=interrupts,
+            )
         except KeyboardInterrupt:
             raise CommandError("interrupted; the fault was undone") from None
 

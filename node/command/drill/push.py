@@ -94,7 +94,15 @@ class Client:
         began_at = time.monotonic()
         fate, said = self._push(ref, old, new, pack)
         return Pushed(
-            self.node, ref, old, new, began_at, time.monotonic(), fate, transaction_in(said), said
+            node=self.node,
+            ref=ref,
+            old=old,
+            new=new,
+            began_at=began_at,
+            ended_at=time.monotonic(),
+            fate=fate,
+            txn=transaction_in(said),
+            reason=said,
         )
 
     def close(self) -> None:

@@ -1,9 +1,12 @@
 """The target nodes of a drill, and the faults to inject. Every injected fault is undone, even after
 an error.
 
-    kill        SIGKILL, then a restart with the same environment            nodes of ``gitquorum up`` on this machine
-    pause       SIGSTOP, then SIGCONT                                        the same
-    partition   ``PUT /drill/isolation`` on the node, which ends by itself   any node started with ``drills = true``
+    kill        SIGKILL, then a restart with the same environment
+    pause       SIGSTOP, then SIGCONT
+    partition   ``PUT /drill/isolation`` on the node, which ends by itself
+
+The first two need nodes of ``gitquorum up`` on this machine. A partition works on any node that was
+started with ``drills = true``.
 
 Only one node is broken at a time, because a cluster of three survives only one failure.
 """
@@ -148,7 +151,8 @@ def environment(process: psutil.Process) -> dict[str, str]:
 def token_of(place: ClusterNode) -> str:
     """Returns the ``drill_token`` of a local node, from its environment or its settings."""
     process = processes.running(place)
-    if process is not None and (token := environment(process).get("GITQUORUM_DRILL_TOKEN")):
+    token = None if process is None else environment(process).get("GITQUORUM_DRILL_TOKEN")
+    if token:
         return token
     try:
         return str(read_toml(place.config).get("drill_token", ""))

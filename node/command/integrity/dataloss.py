@@ -216,18 +216,16 @@ def _add_refs(nodes: Sequence[ClusterNode], sources: list[Source], names: Iterab
     compared = disk_set(name for name in names if _at_risk(name, sources))
     lists: dict[str, Mapping[str, str]] = {}
     for node, source in zip(nodes, sources, strict=True):
+        holdings = ((name, source.holds.get(name)) for name in compared)
         wanted = disk_set(
-            held.spelled or name
-            for name in compared
-            if (held := source.holds.get(name)) and held.refs is None
+            held.spelled or name for name, held in holdings if held and held.refs is None
         )
-        read = (
-            _stored_refs
-            if source.copies
-            else _queried_refs
-            if source.how == "answers"
-            else _read_refs
-        )
+        if source.copies:
+            read = _stored_refs
+        elif source.how == "answers":
+            read = _queried_refs
+        else:
+            read = _read_refs
         try:
             for name, refs in read(node, wanted) if wanted else ():
                 if name == ACCESS_REPOSITORY.key:
@@ -376,9 +374,9 @@ def _moved(change: Change) -> tuple[tuple[str, str | None], ...]:
     if change.kind is not ChangeKind.UPDATE:
         return (("repository", change.name or None),)
     updates = [update for request in change.requests for update in request.updates]
-    return tuple(
-        (str(update.ref), None if update.deletes else str(update.new)) for update in updates
-    ) or (("HEAD", None),)
+    if not updates:
+        return (("HEAD", None),)
+    return tuple((str(each.ref), None if each.deletes else str(each.new)) for each in updates)
 
 
 def _kept(name: str, sources: list[Source]) -> Holding | None:
@@ -407,7 +405,8 @@ def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
     would be lost."""
     held = {source.id: source.holds[name] for source in sources if name in source.holds}
     kept = _kept(name, sources)
-    stays = kept.refs or {} if kept else {}
+    stays = (kept.refs or {}) if kept else {}
+
     lost: list[dict[str, str | None]] = []
     for node, beyond in held.items():
         if _is_beyond(beyond, kept):
@@ -420,23 +419,29 @@ def _repository(name: str, sources: list[Source]) -> dict[str, Any]:
                 {"node_id": node, "ref": ref, "oid": oid, "kept": stays.get(ref)}
                 for ref, oid in (*moved, *deleted)
             ]
+
+    undecided = []
+    for source in sources:
+        there = held.get(source.id)
+        if source.how != "disk" or there is None:
+            continue
+        if kept is None or kept.version <= there.version:
+            undecided += [
+                {"node_id": source.id, "ref": ref, "oid": oid, "kept": stays.get(ref)}
+                for ref, oid in there.accepted
+            ]
+
     return {
         "repo_id": name,
         "version": kept.version if kept else None,
         "digest": kept.digest if kept else None,
         "replicas": [
-            {"node_id": s.id, "source": s.how, **_position(held.get(s.id))}
-            for s in sources
-            if s.how != "nothing"
+            {"node_id": source.id, "source": source.how, **_position(held.get(source.id))}
+            for source in sources
+            if source.how != "nothing"
         ],
         "lost": lost,
-        "undecided": [
-            {"node_id": source.id, "ref": ref, "oid": oid, "kept": stays.get(ref)}
-            for source in sources
-            if source.how == "disk" and (there := held.get(source.id)) is not None
-            if kept is None or kept.version <= there.version
-            for ref, oid in there.accepted
-        ],
+        "undecided": undecided,
     }
 
 
@@ -467,17 +472,11 @@ def _verdict(result: dict[str, Any], sources: list[Source]) -> str:
             if source.how == "nothing" or source.forgot or source.unrestored
         )
         parts.append(f"pushes that only {blind} held cannot be listed: there may have been some")
-        unsure = list(
-            islice(
-                (each["reference"] for each in result["repositories"] if not each["certain"]),
-                SHOWN_MAX + 1,
-            )
-        )
+        references = (each["reference"] for each in result["repositories"] if not each["certain"])
+        unsure = list(islice(references, SHOWN_MAX + 1))
         if unsure and any(each["certain"] for each in result["repositories"]):
-            parts.append(
-                f"this concerns {', '.join(unsure[:SHOWN_MAX])}"
-                + " and more: --json" * (len(unsure) > SHOWN_MAX)
-            )
+            more = " and more: --json" if len(unsure) > SHOWN_MAX else ""
+            parts.append(f"this concerns {', '.join(unsure[:SHOWN_MAX])}{more}")
     return "; ".join(parts)
 
 

@@ -83,7 +83,7 @@ def _of_repository(report: Recovered, source: str | None) -> Iterator[str]:
     elif state not in ("live", "trash"):
         yield "lost: nothing, it is no longer in use"
     elif not report["new_id"]:
-        yield "lost: everything" + "; the name becomes free" * (state == "live")
+        yield "lost: everything; the name becomes free" if state == "live" else "lost: everything"
     else:
         if report["version"]:
             yield f"kept: version {report['version']} from {source} (refs: {report['refs']:,})"

@@ -86,7 +86,9 @@ def recover_all(
         )
     else:
         _check_home_is_lost(rights, members, alive, into)
-        best, result["folder"], problems = _newest(alive), str(into or "FOLDER"), []
+        best = _newest(alive)
+        result["folder"] = str(into or "FOLDER")
+        problems = []
         if accept_loss:
             best, problems = _save(best, alive, into, output)
         result["repositories"] = [

@@ -39,7 +39,9 @@ def repair(
     """Repair one node's copy of a repository with data from the other nodes.
     Without --yes, this is a dry run."""
     node = home.load().node(node_name)
-    path = f"/repair/{quote(str(repository_name(name)))}" + "?id" * by_id
+    path = f"/repair/{quote(str(repository_name(name)))}"
+    if by_id:
+        path += "?id"
     holders = _holders_of_id(node.url, name) if by_id else _holders(node, name)
     if holders and node.id not in holders and repository_name(name).key != ACCESS_REPOSITORY.key:
         raise CommandError(

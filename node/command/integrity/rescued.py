@@ -121,7 +121,8 @@ def _lacking(folder: Path, refs: dict[str, str]) -> list[str]:
 def _new_name(folder: Path) -> str:
     """The name depends only on the folder, so that a rerun continues an interrupted import."""
     former = folder.name.rpartition(".git-")[0].replace("--", "-", 1)
-    return f"{former[:NAME_LENGTH_MAX]}-{sha256(f'{folder}{folder.stat().st_ino}'.encode()).hexdigest()[:6]}"
+    digest = sha256(f"{folder}{folder.stat().st_ino}".encode()).hexdigest()
+    return f"{former[:NAME_LENGTH_MAX]}-{digest[:6]}"
 
 
 def _import(url: str, folder: Path, refs: dict[str, str], name: str, output: Output) -> None:

@@ -80,9 +80,9 @@ def verify(
     Exits with 1 if any damage was found."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
-    path = (
-        "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}" + "?id" * by_id
-    )
+    path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}"
+    if by_id:
+        path += "?id"
     # Check that the ID exists, because scrubbing an unknown ID would report success.
     if by_id and name is not None:
         stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
@@ -200,11 +200,16 @@ def _compare(
 
     while page := list(islice(listed, LONG_PAGE)):
         for repo, replicas in zip(page, at_once(partial(replicas_of, url), page), strict=True):
-            found[repo], targets[repo] = replicas, max(each["version"] or 0 for each in replicas)
+            found[repo] = replicas
+            targets[repo] = max(each["version"] or 0 for each in replicas)
             if not keep and _consistent(replicas) and reached(repo):
                 del found[repo], targets[repo]
+
     deadline = time.monotonic() + CATCH_UP_S
-    while time.monotonic() < deadline and (behind := list(filter(worth_asking_again, found))):
+    while time.monotonic() < deadline:
+        behind = list(filter(worth_asking_again, found))
+        if not behind:
+            break
         time.sleep(POLL_S)
         found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
     return [

@@ -211,7 +211,8 @@ def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
         if choice.kind == "url":
             url = choice.wanted
         elif words:
-            url = f"amqp://{quote(node.id, safe='')}:{words[node.id]}@127.0.0.1:{choice.amqp_port}/{quote(VHOST, safe='')}"
+            login = f"{quote(node.id, safe='')}:{words[node.id]}"
+            url = f"amqp://{login}@127.0.0.1:{choice.amqp_port}/{quote(VHOST, safe='')}"
         if url and node.region in cluster.regions[1:]:
             url = _through_link(url, *regions.broker_address(cluster, node.region))
         set_transport(node.config, url)

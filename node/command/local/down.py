@@ -102,11 +102,13 @@ def _purge_statement(home: Home) -> str:
         for folder in folders
     )
     names = _stored_names(home)
-    listed = f" ({', '.join(names[:NAMES_MAX])}{', …' * (len(names) > NAMES_MAX)})" if names else ""
+    more = ", …" if len(names) > NAMES_MAX else ""
+    listed = f" ({', '.join(names[:NAMES_MAX])}{more})" if names else ""
+    also = "the repositories in .former and .rescued, " if aside else ""
     return (
         f"This permanently deletes the cluster in {home.folder}: "
         f"{counted(len(names), 'repository', 'repositories')}{listed}, "
-        f"{'the repositories in .former and .rescued, ' * aside}the large files on its disks, "
+        f"{also}the large files on its disks, "
         f"all accounts, and the keys and configuration of {counted(len(folders), 'node')}."
     )
 

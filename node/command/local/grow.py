@@ -51,9 +51,8 @@ def new_nodes(home: Home, cluster: Cluster, total: int) -> list[ClusterNode]:
         for name, port in ports.items()
         if port + METRICS_ABOVE <= 65_535
     ]
-    free = [place for place in places if place.id not in used and _is_unused(place)][
-        : NODES_MAX - len(cluster.nodes)
-    ]
+    unused = [place for place in places if place.id not in used and _is_unused(place)]
+    free = unused[: NODES_MAX - len(cluster.nodes)]
     most = len(cluster.nodes) + len(free)
     if total > most:
         raise CommandError(

@@ -159,7 +159,11 @@ def summary(state: dict[str, Any]) -> str:
         for each in state["directions"]
         if each["state"] == "cut"
     ]
-    problem = "  NOT RUNNING" if not state["running"] else f"  CUT: {', '.join(cut)}" if cut else ""
+    problem = ""
+    if not state["running"]:
+        problem = "  NOT RUNNING"
+    elif cut:
+        problem = f"  CUT: {', '.join(cut)}"
     return f"link: {places}; {state['round_trip_ms']:g} ms round trip, {bandwidth}{problem}"
 
 
@@ -173,13 +177,9 @@ def _state(home: Home, cluster: Cluster) -> dict[str, Any]:
     process = processes.running(place)
 
     def word(source: str, destination: str) -> str:
-        return (
-            "down"
-            if process is None
-            else "cut"
-            if direction_name(source, destination) in settings.cut
-            else "up"
-        )
+        if process is None:
+            return "down"
+        return "cut" if direction_name(source, destination) in settings.cut else "up"
 
     return {
         "running": process is not None,

@@ -85,8 +85,12 @@ def server_script() -> Path | None:
     # Prefer the script on the PATH, which matches the Erlang on the PATH. But a distribution's
     # wrapper script may need root.
     candidates = list(_SCRIPTS)
-    if found and (folder := Path(found).parent.resolve()) != Path("/usr/sbin"):
-        candidates.insert(len(candidates) if folder == Path("/usr/bin") else 0, found)
+    if found:
+        folder = Path(found).parent.resolve()
+        if folder == Path("/usr/bin"):
+            candidates.append(found)
+        elif folder != Path("/usr/sbin"):
+            candidates.insert(0, found)
     return next((Path(script) for script in candidates if os.access(script, os.X_OK)), None)
 
 

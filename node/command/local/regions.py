@@ -52,15 +52,15 @@ def parse_regions(text: str) -> dict[str, int]:
 def parse_delay(text: str) -> float:
     """Returns the round-trip time in milliseconds. Raises ``CommandError`` (USAGE)."""
     found = re.fullmatch(f"{_NUMBER}(ms|s)", "0ms" if text == "0" else text)
-    if (
-        not found
-        or (round_trip_ms := float(found[1]) * (1000 if found[2] == "s" else 1)) > ROUND_TRIP_MS_MAX
-    ):
-        raise CommandError(
-            f"--delay must be a round-trip time from 0 to 10s, such as 80ms or 0.5s, not {text!r}",
-            Exit.USAGE,
-        )
-    return round_trip_ms
+    if found:
+        unit_ms = 1000 if found[2] == "s" else 1
+        round_trip_ms = float(found[1]) * unit_ms
+        if round_trip_ms <= ROUND_TRIP_MS_MAX:
+            return round_trip_ms
+    raise CommandError(
+        f"--delay must be a round-trip time from 0 to 10s, such as 80ms or 0.5s, not {text!r}",
+        Exit.USAGE,
+    )
 
 
 def parse_bandwidth(text: str) -> int:
@@ -69,17 +69,16 @@ def parse_bandwidth(text: str) -> int:
     if text == "unlimited":
         return 0
     found = re.fullmatch(f"{_NUMBER}([kmg])bit(?:/s)?", text.lower())
-    if (
-        not found
-        or (bits_per_s := round(float(found[1]) * 1000 ** (1 + "kmg".index(found[2]))))
-        < BITS_PER_S_MIN
-    ):
-        raise CommandError(
-            f"invalid --bandwidth {text!r}: must be 'unlimited' or a rate of at least 64kbit, "
-            "such as 100Mbit",
-            Exit.USAGE,
-        )
-    return int(bits_per_s)
+    if found:
+        unit = {"k": 10**3, "m": 10**6, "g": 10**9}[found[2]]
+        bits_per_s = round(float(found[1]) * unit)
+        if bits_per_s >= BITS_PER_S_MIN:
+            return bits_per_s
+    raise CommandError(
+        f"invalid --bandwidth {text!r}: must be 'unlimited' or a rate of at least 64kbit, "
+        "such as 100Mbit",
+        Exit.USAGE,
+    )
 
 
 def link_host(cluster: Cluster, source: str) -> str:
@@ -95,6 +94,5 @@ def broker_address(cluster: Cluster, source: str) -> tuple[str, int]:
     """Returns the address at which another region reaches the broker.
     The port is node-1's SSH port, unused on the link."""
     first = cluster.nodes[0]
-    return link_host(cluster, source), first.port - int(
-        first.id.removeprefix("node-")
-    ) + 1 + SSH_ABOVE
+    base_port = first.port - int(first.id.removeprefix("node-")) + 1
+    return link_host(cluster, source), base_port + SSH_ABOVE

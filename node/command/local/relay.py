@@ -22,9 +22,11 @@ PIECE_BYTES_MIN = 1460
 PIECE_BYTES_MAX = 64 * 1024
 PIECE_S = 0.005
 """How long one chunk may occupy a slow link. Other connections have to wait meanwhile."""
-WINDOW_BYTES, WINDOW_PIECES = 4 * 1024**2, 1024
-"""Limits on the data in flight, per connection and direction.
-The byte limit matches Linux's largest default send buffer."""
+WINDOW_BYTES = 4 * 1024**2
+"""The limit on the bytes in flight, per connection and direction.
+It matches Linux's largest default send buffer."""
+WINDOW_PIECES = 1024
+"""The limit on the chunks in flight, per connection and direction."""
 CONNECTIONS_MAX = 1024
 CONNECT_TIMEOUT_S = 5.0
 

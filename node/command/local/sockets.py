@@ -86,7 +86,10 @@ def speaks_amqp(host: str, port: int, timeout_s: float = 1.0) -> bool:
             peer.settimeout(timeout_s)
             peer.sendall(b"AMQP\x00\x00\x09\x01")
             greeting = b""
-            while len(greeting) < 11 and (more := peer.recv(11 - len(greeting))):
+            while len(greeting) < 11:
+                more = peer.recv(11 - len(greeting))
+                if not more:
+                    break
                 greeting += more
     except OSError:
         return False

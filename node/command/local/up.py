@@ -55,7 +55,8 @@ POLL_S = 0.1
 NODES_AT_ONCE = 6
 """Above this number of nodes, the timeout and the polling interval are scaled up, because all nodes
 share one machine."""
-FOUNDERS, FOUNDERS_MAX = 5, 15
+FOUNDERS = 5
+FOUNDERS_MAX = 15
 """If a cluster has more than ``FOUNDERS_MAX`` nodes, it starts with ``FOUNDERS`` nodes and then
 grows. All founders vote on the first changes, so too many founders would overload a small
 machine."""
@@ -141,8 +142,7 @@ def command(
 def up(
     home: Home, options: UpOptions, output: Output, ready_timeout_s: float = READY_TIMEOUT_S
 ) -> dict[str, Any]:
-    """Starts the parts of the cluster that are not running. Returns the data for the ``--json``
-    output.
+    """Starts the parts of the cluster that are not running. Returns the data for ``--json``.
 
     Raises:
         CommandError: for example, a port is in use (the error names the process) or a node did not
@@ -159,18 +159,18 @@ def up(
         check_environment()
     except UnsupportedEnvironment as error:
         raise CommandError(str(error)) from error
+
     with home.locked(make=True):
         fresh = not home.exists
         cluster = _find_or_make(home, options, counts, output)
         if cluster.regions:
             link.configure(home, round_trip_ms, bits_per_s)
-        added = (
-            grow.new_nodes(home, cluster, options.nodes)
-            if options.nodes and options.nodes > len(cluster.nodes)
-            else []
-        )
+        added = []
+        if options.nodes and options.nodes > len(cluster.nodes):
+            added = grow.new_nodes(home, cluster, options.nodes)
         check_ports(added)
         prepare_migration(cluster, output)
+
         started: list[str] = []
         if fresh or not _is_up(home, cluster, wanted, options.image):
             cluster, started = _start_missing(
@@ -185,11 +185,19 @@ def up(
             )
             started += [name for name in more if name not in started]
         for_prometheus(home, cluster)
+
     if not started:
         output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
     state = link.status(home, cluster)
     if state:
         output.progress(link.summary(state))
+    result = _result(home, cluster, started)
+    if state:
+        result["link"] = state
+    return result
+
+
+def _result(home: Home, cluster: Cluster, started: list[str]) -> dict[str, Any]:
     return {
         "already_up": not started,
         "started": started,
@@ -202,21 +210,19 @@ def up(
         "nodes": [{"id": node.id, "url": node.url, "log": str(node.log)} for node in cluster.nodes],
         "directory": str(home.folder),
         "account": cluster.account or None,
-        **({"link": state} if state else {}),
     }
 
 
 def _check_regions(home: Home, options: UpOptions, counts: dict[str, int]) -> None:
-    """Raises ``CommandError`` (USAGE) if the options contradict each other or the existing
-    cluster."""
-    cluster = home.load() if home.exists else None
-    present = (
-        dict(Counter(node.region for node in cluster.nodes if node.region)) if cluster else counts
-    )
+    """Raises ``CommandError`` (USAGE) if the options contradict each other or the cluster."""
+    present = counts
+    if home.exists:
+        present = dict(Counter(node.region for node in home.load().nodes if node.region))
     if counts and list(counts.items()) != list(present.items()):
-        has = ",".join(f"{region}:{count}" for region, count in present.items())
+        listed = ",".join(f"{region}:{count}" for region, count in present.items())
+        has = f"the regions {listed}" if listed else "no regions"
         raise CommandError(
-            f"the cluster in {home.folder} has {f'the regions {has}' if has else 'no regions'}, "
+            f"the cluster in {home.folder} has {has}, "
             "and --regions cannot change that. Start it with: gitquorum up. "
             "To create a second cluster, add --directory FOLDER before up",
             Exit.USAGE,
@@ -248,13 +254,11 @@ def _find_or_make(
         base_port = options.base_port or PORT
         check_numbers(nodes, base_port)
         numbers = range(1, nodes + 1)
-        check_ports(
-            [
-                home.local_node(f"node-{number}", base_port + port_offset(number))
-                for number in numbers
-            ],
-            OTHER_PORTS,
-        )
+        planned = [
+            home.local_node(f"node-{number}", base_port + port_offset(number)) for number in numbers
+        ]
+        check_ports(planned, OTHER_PORTS)
+
         founders = FOUNDERS if not counts and nodes > FOUNDERS_MAX else nodes
         cluster = init(
             home, nodes=founders, base_port=base_port, access=options.access, regions=counts
@@ -267,6 +271,7 @@ def _find_or_make(
                 f"{nodes - founders} more nodes will join them, which can take several minutes"
             )
         return cluster
+
     cluster = home.load()
     fewer = options.nodes is not None and options.nodes < len(cluster.nodes)
     if fewer or options.base_port not in (None, cluster.nodes[0].port):
@@ -284,8 +289,7 @@ def _is_up(home: Home, cluster: Cluster, wanted: str | None, image: str) -> bool
     """Whether everything is running and ready.
 
     Raises:
-        CommandError: USAGE if the cluster is running with a different broker than the one
-            requested.
+        CommandError: USAGE if the cluster is running with a broker other than the one requested.
     """
     running = [processes.running(node) is not None for node in cluster.nodes]
     if any(running) and wanted not in (None, "auto", cluster.broker.wanted, cluster.broker.kind):
@@ -318,6 +322,7 @@ def _start_missing(
     check_ports(missing)
     # A cluster from an older version may lack some keys.
     shared_keys.complete(node.folder for node in cluster.nodes)
+
     broker = brokers.broker_of(home, cluster, image)
     if len(missing) < len(cluster.nodes):
         if not broker.running() and brokers.restart(broker, output):
@@ -333,31 +338,32 @@ def _start_missing(
     output.progress(f"broker: {cluster.broker.title}")
     if link.start(home, cluster):
         started.append("link")
+
     founding = not any((node.data / ".journal").exists() for node in cluster.nodes)
     new = [node for node in cluster.nodes if grow.is_new(node)]
     for node in missing:
         processes.start(node)
         started.append(node.id)
+
     began = time.monotonic()
-    if new and (old := tuple(node for node in cluster.nodes if node not in new)):
+    old = tuple(node for node in cluster.nodes if node not in new)
+    if new and old:
         with output.waiting(f"adding {', '.join(node.id for node in new)} …"):
             wait_ready(old, ready_timeout_s)
             wait_ready(tuple(new), ready_timeout_s, "/livez")
             if founding:
                 _wait_listed(old, ready_timeout_s)
         grow.admit(home, cluster, new, old[0].url, output)
-    with output.waiting(
-        f"starting {', '.join(node.id for node in missing) or 'nothing'}, "
-        "waiting for a write quorum …"
-    ):
+
+    starting = ", ".join(node.id for node in missing) or "nothing"
+    with output.waiting(f"starting {starting}, waiting for a write quorum …"):
         wait_ready(cluster.nodes, ready_timeout_s)
         if founding and "replicas" in read_toml(cluster.nodes[0].config):
             _wait_listed(cluster.nodes, ready_timeout_s)
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
-    output.progress(
-        f"{len(cluster.nodes)} nodes ready to write after {time.monotonic() - began:.1f} s"
-    )
+    waited_s = time.monotonic() - began
+    output.progress(f"{len(cluster.nodes)} nodes ready to write after {waited_s:.1f} s")
     return cluster, started
 
 
@@ -372,9 +378,8 @@ def _wait_listed(nodes: tuple[ClusterNode, ...], timeout_s: float) -> None:
     began_at = time.monotonic()
     while _is_founding(node):
         waited_s = time.monotonic() - began_at
-        if waited_s >= timeout_s and (
-            waited_s >= TIMEOUTS_MAX * timeout_s or not all(map(processes.running, nodes))
-        ):
+        at_limit = waited_s >= TIMEOUTS_MAX * timeout_s
+        if waited_s >= timeout_s and (at_limit or not all(map(processes.running, nodes))):
             raise CommandError(
                 f"the nodes have not finished founding the cluster; see {node.log}",
                 Exit.UNAVAILABLE,
@@ -433,9 +438,8 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
     reasons: dict[str, str] = {}
     while waiting:
         asked = list(waiting.values())
-        for node, reason in zip(
-            asked, at_once(lambda node: why_not_ready(node, probe), asked), strict=True
-        ):
+        answers = at_once(lambda node: why_not_ready(node, probe), asked)
+        for node, reason in zip(asked, answers, strict=True):
             if (node.id, reason) not in seen:
                 seen.add((node.id, reason))
                 news_at = time.monotonic()
@@ -445,16 +449,18 @@ def wait_ready(nodes: tuple[ClusterNode, ...], timeout_s: float, probe: str = WR
             reasons[node.id] = reason
             if processes.running(node) is None:
                 raise CommandError(f"{node.id} exited: {_log_tail(node)} (log: {node.log})")
-        if waiting and (now := time.monotonic()) >= min(
-            news_at + timeout_s, began_at + TIMEOUTS_MAX * timeout_s
-        ):
+        if not waiting:
+            return
+
+        now = time.monotonic()
+        deadline_at = min(news_at + timeout_s, began_at + TIMEOUTS_MAX * timeout_s)
+        if now >= deadline_at:
             told = "; ".join(f"{name}: {reasons[name]}" for name in waiting)
             raise CommandError(
                 f"not ready after {now - began_at:.0f} s: {told}; see: gitquorum status",
                 Exit.UNAVAILABLE,
             )
-        if waiting:
-            time.sleep(POLL_S * _slowdown(nodes))
+        time.sleep(POLL_S * _slowdown(nodes))
 
 
 def _log_tail(node: ClusterNode) -> str:
@@ -465,11 +471,9 @@ def _log_tail(node: ClusterNode) -> str:
 def _program(home: Home) -> str:
     """Returns the program name as the user typed it, so that suggested commands work."""
     called = Path(sys.argv[0])
-    program = (
-        "gitquorum"
-        if called.name != "gitquorum" or shutil.which("gitquorum") == str(called)
-        else sys.argv[0]
-    )
+    program = "gitquorum"
+    if called.name == "gitquorum" and shutil.which("gitquorum") != str(called):
+        program = sys.argv[0]
     return program if home.folder == Path(FOLDER).absolute() else f"{program} -C {home.folder}"
 
 
@@ -481,22 +485,23 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         "Next steps (any node accepts any request):",
         f"  {program} repo create alice/project",
         f"  git clone {urls[0]}/alice/project.git",
-        *([f"  {program} key add FILE.pub  for git over SSH"] if result["account"] else []),
+    ]
+    if result["account"]:
+        lines.append(f"  {program} key add FILE.pub  for git over SSH")
+    lines += [
         f"  {program} open              the web UI, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
         (
             f"  {program} kill {last}       pushes continue without it; restart it with: "
             f"{program} start {last}"
         ),
-        *(
-            [
-                (
-                    f"  {program} link cut          separate the regions; undo it with: "
-                    f"{program} link restore"
-                )
-            ]
-            * ("link" in result)
-        ),
+    ]
+    if "link" in result:
+        lines.append(
+            f"  {program} link cut          separate the regions; undo it with: "
+            f"{program} link restore"
+        )
+    lines += [
         f"  {program} down              stop everything; keeps the repositories",
         f"  {urls[0]}/openapi.json        the REST API",
     ]

@@ -38,8 +38,11 @@ class RemoteHome(Home):
         health = answer.body_as(Health)
         if "write_ready" not in health:
             raise not_a_node(self.url, answer)
-        if "node_id" not in health and (who := get(self.url, "/whoami")).status == 401:
-            raise refuse(who, self.url)
+        if "node_id" not in health:
+            who = get(self.url, "/whoami")
+            if who.status == 401:
+                raise refuse(who, self.url)
+
         urls = {peer["node_id"]: peer["url"] for peer in health.get("peers", ())}
         for url in urls.values():
             self._wallet.add_peer(url, self.url if may_share_token(self.url, url) else None)

@@ -65,16 +65,15 @@ def report(
 ) -> None:
     """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and
     ``accepted`` is false."""
-    lines = (
-        [
-            "it lacks these large files:",
-            *(f"  {file}: {lack.reason}" for file, lack in lacking.items()),
-        ]
-        if lacking
-        else []
-    )
-    output.result({**result, "missing_files": list(lacking)}, "\n".join([summary, *lines]))
-    if not accepted and (failed := sum(lack.uploaded for lack in lacking.values())):
+    lines = [summary]
+    if lacking:
+        lines.append("it lacks these large files:")
+        lines += (f"  {file}: {lack.reason}" for file, lack in lacking.items())
+    output.result({**result, "missing_files": list(lacking)}, "\n".join(lines))
+    if accepted:
+        return
+    failed = sum(lack.uploaded for lack in lacking.values())
+    if failed:
         raise CommandError(
             f"{result['folder']} is complete except for {counted(failed, 'large file')} that no "
             "node could send; to accept that, add --missing-files"

@@ -128,11 +128,10 @@ def _searched(url: str, name: str, query: str = "limit=1") -> MissingFilePage:
     Raises ``CommandError`` and ``NodeSilent``."""
     deadline_at = time.monotonic() + SEARCH_S
     while time.monotonic() < deadline_at:
-        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}").require(
-            name, MissingFilePage
-        )
-        if answer["complete"]:
-            return answer
+        answer = get(url, f"{path_of(repository_name(name))}/missing-files?{query}")
+        page = answer.require(name, MissingFilePage)
+        if page["complete"]:
+            return page
         time.sleep(PAUSE_S)
     raise CommandError(
         f"the search of {name} has not finished; try again, or ask an operator", Exit.UNAVAILABLE

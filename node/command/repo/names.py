@@ -204,20 +204,18 @@ def _find(url: str, name: str, *, by_id: bool) -> Trashed:
     # An ID names the original owner, who may have transferred the repository.
     owner = "" if by_id else owner
     listed = trashed(url, owner)  # the owner may have another name by now
-    found = [
-        each
-        for each in listed
-        if (each["id"] == key if by_id else each["repo_id"].lower().endswith(f"/{short}"))
-    ]
-    if (
-        not found
-        and not by_id
-        and (renamed := [each for each in trashed(url) if each["id"] == key])
-    ):
-        raise CommandError(
-            f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name",
-            Exit.NOT_FOUND,
-        )
+    if by_id:
+        found = [each for each in listed if each["id"] == key]
+    else:
+        found = [each for each in listed if each["repo_id"].lower().endswith(f"/{short}")]
+
+    if not found and not by_id:
+        renamed = [each for each in trashed(url) if each["id"] == key]
+        if renamed:
+            raise CommandError(
+                f"{name} was renamed to {renamed[0]['repo_id']} and then deleted: use that name",
+                Exit.NOT_FOUND,
+            )
     if not found:
         raise CommandError(
             f"{name} is not in the trash, or you are not an admin of its owner; see: "

@@ -18,9 +18,9 @@ from node.client.writes import settled, write
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
 
-WAIT_S, POLL_S = 30.0, 0.2
-"""How long the command waits for the outpost, and how often it polls.
-A timeout does not cancel the operation."""
+WAIT_S = 30.0
+"""How long the command waits for the outpost. A timeout does not cancel the operation."""
+POLL_S = 0.2
 WRITE_S = 60.0
 
 _LATER_PAGES = "?limit=1000&cursor="
@@ -185,13 +185,12 @@ def _wait(
 ) -> OutpostInfo | None:
     until = time.monotonic() + WAIT_S
     outposts = body["outposts"]
-    while (
-        not done(found := next((each for each in outposts if each["region"] == region), None))
-        and time.monotonic() < until
-    ):
+    while True:
+        found = next((each for each in outposts if each["region"] == region), None)
+        if done(found) or time.monotonic() >= until:
+            return found
         time.sleep(POLL_S)
         outposts = listed(url, _path(name), f"the change is recorded, but {name} cannot be read")
-    return found
 
 
 def listed(url: str, path: str, failed: str) -> list[OutpostInfo]:

@@ -58,11 +58,10 @@ def create(
 ) -> Created:
     """Create an empty repository on a quorum of nodes."""
     repository = repository_name(name)
-    asked = (
-        {"repo_id": str(repository)}
-        | ({} if home is None else {"home": home})
-        | format_field(object_format)
-    )
+    asked = {"repo_id": str(repository)}
+    if home is not None:
+        asked["home"] = home
+    asked |= format_field(object_format)
     answer = write(url, "POST", "/repos", asked, check_with=f"gitquorum repo show {name}")
     if answer.status == 409:
         raise CommandError(f"{name} exists already")
@@ -116,14 +115,14 @@ def fork(
         raise CommandError(f"{parent} was not found; see: gitquorum repo list", Exit.NOT_FOUND)
     body = settled(answer, f"{parent} was not forked", Created)
     show_notes(body, output)
+
     got = body["parent"]
     assert got is not None, "a fork has a parent"
     counts = [counted(got["branches"], "branch", "branches")]
-    counts += (
-        counted(count, noun)
-        for count, noun in ((got["tags"], "tag"), (got["large_files"], "large file"))
-        if count
-    )
+    if got["tags"]:
+        counts.append(counted(got["tags"], "tag"))
+    if got["large_files"]:
+        counts.append(counted(got["large_files"], "large file"))
     told = f"{', '.join(counts)}, {counted(got['copied_bytes'], 'byte')} copied"
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
 
@@ -132,23 +131,11 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
     """Show a repository and the state of each replica."""
     repository = repository_name(name)
     found = get(url, path_of(repository)).require(name, Repository)
-    replicas = (
-        get(url, path_of(repository) + "/replicas", local=True)
-        .body_as(Replicas)
-        .get("replicas", [])
-    )
+    answer = get(url, path_of(repository) + "/replicas", local=True)
+    replicas = answer.body_as(Replicas).get("replicas", [])
     body = {**found, "replicas": replicas}
-    rows = [
-        (
-            each.get("node_id"),
-            each.get("state"),
-            each.get("version"),
-            each.get("applied"),
-            each.get("digest"),
-        )
-        for each in replicas
-    ]
     plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
+
     answer = get(url, path_of(repository) + "/missing-files?limit=1")
     if answer.ok:  # nodes up to 0.3.0 lack this route
         missing = answer.body_as(MissingFilePage)
@@ -165,9 +152,10 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
             )
         if missing["accepted"]:
             plain["large_files_lost"] = missing["accepted"]
-    output.result(
-        body, Group(facts(plain), table(("node", "state", "version", "applied", "digest"), rows))
-    )
+
+    fields = ("state", "version", "applied", "digest")
+    rows = [(each.get("node_id"), *map(each.get, fields)) for each in replicas]
+    output.result(body, Group(facts(plain), table(("node", *fields), rows)))
 
 
 def show_list(
@@ -183,13 +171,12 @@ def show_list(
     """List the repositories that you may read."""
     owner = "" if owner is None else parsed_name(lambda typed: check_owner(typed.lower()), owner)
     if owner or after is not None:
-        cursor = (
-            ""
-            if after is None
-            else urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
-        )
+        cursor = ""
+        if after is not None:
+            cursor = urlsafe_b64encode(repository_name(after).key.encode()).decode().rstrip("=")
         found = list(islice(each_listed(url, owner, cursor), LIST_MAX + 1))
-        found, more = found[:LIST_MAX], len(found) > LIST_MAX
+        more = len(found) > LIST_MAX
+        found = found[:LIST_MAX]
     else:
         found, more = list_repos(url, LIST_MAX)
     output.result(found, table(("repository", "version", "head"), [_row(repo) for repo in found]))
@@ -211,13 +198,13 @@ def list_repos(url: str, count_max: int) -> tuple[list[Listed], bool]:
     path: str | None = f"/repos?limit={min(PAGE, count_max)}"
     while path is not None and len(found) < count_max:
         answer = get(url, path)
-        found += answer.require("repositories cannot be listed", RepositoryPage).get(
-            "repositories", []
-        )
+        page = answer.require("repositories cannot be listed", RepositoryPage)
+        found += page.get("repositories", [])
         # Use only the query: behind a proxy, the path would repeat the prefix in ``url``.
         following = next_page(answer.link)
         path = following and f"/repos?{following.partition('?')[2]}"
-    return found[:count_max], path is not None or len(found) > count_max
+    more = path is not None or len(found) > count_max
+    return found[:count_max], more
 
 
 def stored_on(body: CommittedChange) -> str:

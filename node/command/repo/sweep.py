@@ -21,9 +21,9 @@ from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run, size_text
 
-POLL_S, POLL_S_MAX = 0.5, 15.0
-"""The polling interval grows from the first value to the second, because the node logs every
-poll."""
+POLL_S = 0.5
+POLL_S_MAX = 15.0
+"""The polling interval grows from ``POLL_S`` to this value, because the node logs every poll."""
 LARGE_BYTES = 20 * 10**6
 PREVIEW_S = 3600.0
 START_S = 600.0
@@ -229,14 +229,13 @@ def _ended(
         with suppress(NodeSilent):  # the node may be restarting
             answer = get(url, path)
             state = answer.body_as(SweepState)
-            if answer.ok and not state["running"]:
-                return state
-            if (
-                answer.ok
-                and (done_bytes := state.get("done_bytes", 0)) >= shown_bytes + LARGE_BYTES
-            ):
-                shown_bytes = done_bytes
-                progress(shown_bytes)
-            if not answer.ok and answer.status < 429:
+            if answer.ok:
+                if not state["running"]:
+                    return state
+                done_bytes = state.get("done_bytes", 0)
+                if done_bytes >= shown_bytes + LARGE_BYTES:
+                    shown_bytes = done_bytes
+                    progress(shown_bytes)
+            elif answer.status < 429:
                 raise refuse(answer, name)
     return None

@@ -112,11 +112,12 @@ def restore_ref(
 def _latest(url: str, name: str, ref: str) -> RefChange:
     """Returns the ref's latest update.
     ``ref`` may be a short name, but it must match exactly one ref in the history."""
-    names = (
-        [ref]
-        if ref.startswith("refs/")
-        else [f"refs/heads/{ref}", f"refs/tags/{ref}", *[f"refs/{ref}"] * ("/" in ref)]
-    )
+    if ref.startswith("refs/"):
+        names = [ref]
+    else:
+        names = [f"refs/heads/{ref}", f"refs/tags/{ref}"]
+        if "/" in ref:
+            names.append(f"refs/{ref}")
     found = [entry for each in names for entry in islice(_entries(url, name, each), 1)]
     if not found:
         raise CommandError(

@@ -242,8 +242,10 @@ class Rotation:
             "keys": [key.fingerprint for key in keys],
         }
         lines = [f"{done}, except on {', '.join(failed)}" if failed else done, *lines]
-        lines += [_HELM] * (self._survey.layout == "helm")
-        lines += [f"when they have the new one, run: {self._command} --finish"] * (len(keys) > 1)
+        if self._survey.layout == "helm":
+            lines.append(_HELM)
+        if len(keys) > 1:
+            lines.append(f"when they have the new one, run: {self._command} --finish")
         self._output.result(result | fields, "\n".join(lines))
         self._require_done(failed, again)
 

@@ -56,7 +56,8 @@ def _installation(had_node: bool) -> list[Check]:
         found.append(
             Check("systemd", "problem", "systemd is not running", "docs/run/deploy.md, Containers")
         )
-    if not had_node and (unit := service.existing_unit()):
+    unit = None if had_node else service.existing_unit()
+    if unit:
         fix = "mount its folder; if that node is gone for good, add --force"
         found.append(
             Check("systemd", "problem", f"{unit} exists, so this machine has had a node", fix)
@@ -101,7 +102,8 @@ def _port(address: str, port: int, advice: str = "") -> Check:
             )
         detail, _, fix = sockets.who_holds(port).rpartition("; ")
         process = sockets.holder(port)
-        if process and (unit := service.unit_of(process)):
+        unit = service.unit_of(process) if process else None
+        if unit:
             fix = f"stop it with: systemctl disable --now {shlex.quote(unit)}"
         return Check(
             "port", "problem", detail, advice or f"use another port in the node's URL, or {fix}"

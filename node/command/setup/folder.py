@@ -76,7 +76,11 @@ def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
     if record is not None and (folder / "node.toml").exists():
         _check_same(folder, record, plan)
         return record
-    own = {RECORD} if record is None else set() if record.finished else _WRITTEN
+    own = set[str]()
+    if record is None:
+        own.add(RECORD)
+    elif not record.finished:
+        own.update(_WRITTEN)
     found = [name for name in _contents(folder) if name.removesuffix(".new") not in own]
     if found:
         raise CommandError(

@@ -27,8 +27,9 @@ from node.crypto.key_files import locked
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.storage.files import fsync, write_private_text
 
-CHAIN, PRIVATE_KEY = "fullchain.pem", "privkey.pem"
-"""The names that certbot uses."""
+# These are the names that certbot uses.
+CHAIN = "fullchain.pem"
+PRIVATE_KEY = "privkey.pem"
 
 Force = Annotated[
     bool, typer.Option("--force", help="Restart the node even while another one is down.")
@@ -65,10 +66,10 @@ def set_public_url(
             "the node's own name keeps working"
         )
     ]
-    steps += [f"issue a certificate that covers {host}"] * (own_ca and not covered)
-    steps += [f"need {url} as a redirect URL at each issuer"] * any(
-        each.client_id for each in config.issuers
-    )
+    if own_ca and not covered:
+        steps.append(f"issue a certificate that covers {host}")
+    if any(each.client_id for each in config.issuers):
+        steps.append(f"need {url} as a redirect URL at each issuer")
     if not (force or dry_run):
         check_others_ready(home)
     if not show_first([*steps, "restart the node"], output, confirm, dry_run=dry_run):
@@ -124,15 +125,18 @@ def install_certificate(
             "and which the node does not renew"
         )
     ]
-    steps += [
-        f"lock out the clients that trust only {authority.CA}, until they sign in again without it"
-    ] * own_ca
+    if own_ca:
+        steps.append(
+            f"lock out the clients that trust only {authority.CA}, "
+            "until they sign in again without it"
+        )
     steps += [
         f"fail the clients of {host}, which it lacks"
         for host in authority.hosts_of(config)
         if not _covers(source / CHAIN, host)
     ]
-    steps += ["name the copies in node.toml, and restart the node"] * moves
+    if moves:
+        steps.append("name the copies in node.toml, and restart the node")
     if moves and not (force or dry_run):
         check_others_ready(home)
     if not show_first(steps, output, confirm, dry_run=dry_run):

@@ -190,14 +190,22 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
     if ssh_port == (parts.port or 443):
         raise CommandError("SSH needs a port of its own; choose one with --ssh-port", Exit.USAGE)
     members = saved.get("members", ())
-    name = next(
-        (each["id"] for each in members if node_url(each["url"]) == url),
-        members[0]["id"] if members else FOUNDER,
-    )
-    broker = (_broker(given.broker, url), _broker_ca(given))
+    default_name = members[0]["id"] if members else FOUNDER
+    name = next((each["id"] for each in members if node_url(each["url"]) == url), default_name)
+    broker = _broker(given.broker, url)
+    broker_ca = _broker_ca(given)
     backup = given.restore and given.restore.resolve()
     return Founding(
-        checked_url(url), admin, cluster, ssh_port, *broker, name, backup, given.number, shared
+        url=checked_url(url),
+        admin=admin,
+        cluster=cluster,
+        ssh_port=ssh_port,
+        broker=broker,
+        broker_ca=broker_ca,
+        node_id=name,
+        backup=backup,
+        number=given.number,
+        shared=shared,
     )
 
 

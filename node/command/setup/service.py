@@ -115,9 +115,11 @@ def make_folder(folder: Path, ids: tuple[int, int]) -> None:
 
 
 def existing_unit() -> Path | None:
-    return next(
-        (path for each in _SEARCHED if os.path.lexists(path := system_path(each) / UNIT_FILE)), None
-    )
+    for folder in _SEARCHED:
+        path = system_path(folder) / UNIT_FILE
+        if os.path.lexists(path):
+            return path
+    return None
 
 
 def install_unit(folder: Path, url: str) -> None:

@@ -65,9 +65,8 @@ def setup(
     """
     home = MachineNode()
     plan = _plan(home, given)
-    if context.obj.home_is_named and os.path.realpath(context.obj.home.folder) != os.path.realpath(
-        home.folder
-    ):
+    named = context.obj.home.folder if context.obj.home_is_named else None
+    if named and os.path.realpath(named) != os.path.realpath(home.folder):
         raise CommandError(
             f"setup always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME",
             Exit.USAGE,
@@ -241,7 +240,8 @@ def _steps(place: Path, plan: Plan | None, record: Record | None) -> list[str]:
     if service.existing_unit() is None:
         steps.append(f"write {system_path(UNITS) / UNIT_FILE}")
     steps.append("enable and start the service, and wait until the node serves")
-    arguments = record.arguments if record else plan.arguments if plan else {}
+    source = record or plan
+    arguments = source.arguments if source else {}
     if arguments.get("--admin") and not (record and record.finished):
         steps.append(f"create the cluster admin {arguments['--admin']}, and print a token")
     return steps

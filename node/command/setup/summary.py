@@ -105,10 +105,11 @@ def _fingerprint(node: ClusterNode) -> str | None:
 
 def _joins(invited: list[Invited], *, force: bool) -> str:
     """If this machine had a node of the lost cluster, the others probably have one too."""
+    option = " --force" if force else ""
     lines = (
         (
             f"# on {urlsplit(each['url']).hostname}\n"
-            f"gitquorum setup --join {each['invitation']}{' --force' * force}"
+            f"gitquorum setup --join {each['invitation']}{option}"
         )
         for each in invited
     )

@@ -75,7 +75,8 @@ def _require(node: ClusterNode, obstacle: Callable[[], str], output: Output) -> 
 def _rejoin(home: Home, node: ClusterNode, sources: Sequence[str], output: Output) -> bool:
     """Accepts the loss, unless the node rejoins by itself.
     Returns whether all repositories then have a majority."""
-    is_forced, cluster = False, Availability({})
+    is_forced = False
+    cluster = Availability({})
 
     def obstacle() -> str:
         nonlocal is_forced, cluster
@@ -111,7 +112,10 @@ def _wait(node: ClusterNode, obstacle: Callable[[], str], timeout_s: float, outp
                 reason = obstacle()
         except (CommandError, NodeSilent) as error:
             reason = str(error)
-        if not reason or (now := time.monotonic()) - began_at >= timeout_s:
+        if not reason:
+            return reason
+        now = time.monotonic()
+        if now - began_at >= timeout_s:
             return reason
         if service.restarts() - restarts >= RESTARTS_MAX:
             raise CommandError(
