@@ -100,23 +100,29 @@ def protect(
     A rule keeps the settings that no option names."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
-    rule: Patch = {
-        field: list(names) for field, names in (("push", push), ("force", force)) if names
-    }
     if bypass and no_bypass:
         raise CommandError("--bypass cannot be used with --no-bypass", Exit.USAGE)
     if no_status and (status or strict or bypass or reporter):
         raise CommandError(
             "--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE
         )
-    if status or no_status:
-        rule |= {"statuses": status} if status else _NO_STATUSES
+
+    rule: Patch = {}
+    if push:
+        rule["push"] = list(push)
+    if force:
+        rule["force"] = list(force)
+    if status:
+        rule["statuses"] = status
+    elif no_status:
+        rule |= _NO_STATUSES
     if strict is not None:
         rule["strict"] = strict or None
     if bypass or no_bypass:
         rule["bypass"] = bypass or None
     if reporter:
         rule["reporters"] = list(dict.fromkeys(reporter))
+
     if off and rule:
         raise CommandError(
             "--off cannot be used with --push, --force or any option about statuses", Exit.USAGE
@@ -160,6 +166,7 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
     )
     own = _own(key, found)
     done = {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
+
     if rule and rule.get("statuses"):
         old = own.get(refs, {})
         if "bypass" in old and "bypass" not in rule:
@@ -176,28 +183,39 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
         output.warning(f"{refs} keeps the default rule; to open it: {see} '{refs}' --force write")
     elif rule is None and refs not in own:
         output.warning(f"there was no rule for {refs}; see: {see}")
+    _warn_of_overlaps(url, name, key, refs, own, output)
+    kind = "repo_id" if "/" in key else "owner"
+    output.result({kind: key, "protect": {refs: rule}, **done})
+
+
+def _warn_of_overlaps(
+    url: str, name: str, key: str, refs: str, own: dict[str, ShownRule], output: Output
+) -> None:
     head, inherited = _context(url, name) if "/" in key else ("HEAD", [])
-    others = [(each, "") for each in sorted(own.keys() - {refs})] + [
-        (each["pattern"], each["owner"]) for each in inherited
-    ]
+
+    def resolved(pattern: str) -> str:
+        return head if pattern == "HEAD" else pattern
+
+    see = f"gitquorum repo protect {name}"
+    others = [(each, "") for each in sorted(own.keys() - {refs})]
+    others += [(each["pattern"], each["owner"] or "") for each in inherited]
     for other, owner in others:
-        if overlap(*(head if each == "HEAD" else each for each in (refs, other))):
+        if overlap(resolved(refs), resolved(other)):
             whose = f"the rule of {owner}" if owner else "the rule"
             output.warning(f"{whose} for {other} applies too, and may still refuse; see: {see}")
-    output.result({"repo_id" if "/" in key else "owner": key, "protect": {refs: rule}, **done})
 
 
 def _show(url: str, name: str, key: str, output: Output) -> None:
     """Shows the rules by pattern.
     The key of an inherited rule begins with its owner and a colon, which no ref contains."""
-    own = {
-        refs: _DEFAULT | rule for refs, rule in _own(key, record(url, key, entries=False)).items()
-    }
+    found = record(url, key, entries=False)
+    own = {refs: _DEFAULT | rule for refs, rule in _own(key, found).items()}
     inherited = _inherited(url, name) if "/" in key else []
     rules: dict[str, ShownRule | ProtectionRule] = {
         **own,
         **{f"{each['owner']}:{each['pattern']}": each for each in inherited},
     }
+
     columns = {
         "refs": [*own, *(each["pattern"] for each in inherited)],
         "who may push": [", ".join(rule["push"]) for rule in rules.values()],

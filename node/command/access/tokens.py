@@ -86,7 +86,9 @@ class Holder:
     @property
     def option(self) -> str:
         """The command-line option that selects this holder."""
-        return f" --{'repo' if '/' in self.name else 'user'} {self.name}" if self.given else ""
+        if not self.given:
+            return ""
+        return f" --repo {self.name}" if "/" in self.name else f" --user {self.name}"
 
 
 def whose(url: str, user: str | None, repository: str | None, what: str = "token") -> Holder:
@@ -100,16 +102,16 @@ def whose(url: str, user: str | None, repository: str | None, what: str = "token
         return Holder(owner_name(user))
     if repository is not None:
         return Holder(repository_key(repository))
-    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True)).require(
-        "cannot identify your account", WhoAmI
-    )
-    if not answer.get("account"):
+
+    answer = request(url, "GET", "/whoami", headers=authorization(url, own=True))
+    who = answer.require("cannot identify your account", WhoAmI)
+    if not who.get("account"):
         raise CommandError(
             f"cannot determine the {what}'s owner, because you are not signed in: "
             "add --user NAME, or --repo OWNER/REPO",
             Exit.USAGE,
         )
-    return Holder(answer["account"], given=False)
+    return Holder(who["account"], given=False)
 
 
 def _holder(url: NodeUrl, user: User, repo: Repo) -> Holder:
@@ -140,9 +142,8 @@ def create(
     _check_lifetime(days, minutes)
     if days is None:
         days = 0 if "/" in holder.name else ACCOUNT_DAYS
-    made = issue(
-        url, holder.name, name, "read" if read else may, days, minutes=minutes, refs=refs or ()
-    )
+    scope = "read" if read else may
+    made = issue(url, holder.name, name, scope, days, minutes=minutes, refs=refs or ())
     _show(made, holder, name, output)
 
 
@@ -258,7 +259,9 @@ def revoke_command(
     node: At = None,
 ) -> None:
     """Revoke a token immediately."""
-    if all_ == (name is not None) or (everybody and (not all_ or user or repo)):
+    both_or_neither = all_ == (name is not None)
+    misuses_everybody = everybody and (not all_ or user or repo)
+    if both_or_neither or misuses_everybody:
         raise CommandError(
             "specify exactly one of: a token name, --all, or --all --everybody", Exit.USAGE
         )
@@ -282,13 +285,12 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     check_with = f"gitquorum token list{holder.option}"
     token = f"{holder.name}/{name}"
     who = _caller(url)
-    found = made_by(url, token) if who and who.get("name") in (token, f"{token}~") else None
-    if not change(
-        url,
-        {holder.name: {"tokens": {name: None, f"{name}~": None}}},
-        failed,
-        check_with=check_with,
-    ):
+    is_in_use = who and who.get("name") in (token, f"{token}~")
+    found = made_by(url, token) if is_in_use else None
+
+    removed = {name: None, f"{name}~": None}
+    changed = change(url, {holder.name: {"tokens": removed}}, failed, check_with=check_with)
+    if not changed:
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
     left, said = found or made_by(url, token)
     result = {"revoked": token, "left": left}
@@ -302,7 +304,9 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
     has_keys = False
     found = made_by(url, holder.name) if who and who.get("account") == holder.name else None
     with suppress(CommandError, NodeSilent):  # ``made_by`` reports the error
-        has_keys = bool(records(url, holder.name, entries=False).get(holder.name, {}).get("keys"))
+        held = records(url, holder.name, entries=False).get(holder.name, {})
+        has_keys = bool(held.get("keys"))
+
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
     left, said = found or made_by(url, holder.name)
     if has_keys:
@@ -336,6 +340,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
         "will need new ones."
     ):
         raise CommandError("no token was revoked")
+
     holders.sort(key=lambda name: name == who.get("account"))
     done = 0
     for portion in portions({name: {"tokens": None} for name in holders}, before):
@@ -345,6 +350,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
         )
         change(url, portion, failed, check_with="gitquorum user list")
         done += len(portion)
+
     try:
         after = records(url)
     except CommandError:
@@ -361,6 +367,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
             f"new tokens were created in the meantime for {', '.join(again[:5])}: "
             "run the command again"
         )
+
     keyed = sum(bool(each.get("keys")) for each in before.values())
     if keyed:
         output.warning(

@@ -131,11 +131,10 @@ def drain(
         warn_of_small_region(listed, name, output)
     show(watch(url, output) if watching else listed, output)
     if not stop:
-        output.progress(
-            f"next: gitquorum node remove {name}"
-            if watching
-            else "follow it with: gitquorum node list --watch"
-        )
+        if watching:
+            output.progress(f"next: gitquorum node remove {name}")
+        else:
+            output.progress("follow it with: gitquorum node list --watch")
 
 
 def update_node(
@@ -160,7 +159,8 @@ def update_node(
             "nothing to change: specify --url, --region, --zone, --weight or --key", Exit.USAGE
         )
     at = _other_node(context, name, node)
-    show(update(at, resolve(at, name), body | {"new_region": new_region}), output)
+    listed = update(at, resolve(at, name), body | {"new_region": new_region})
+    show(listed, output)
 
 
 def survey(url: str) -> ListedNodes:
@@ -169,11 +169,9 @@ def survey(url: str) -> ListedNodes:
 
 def resolve(url: str, name: str) -> str:
     """Expands ``2`` to ``node-2``, unless a node has the id ``2``."""
-    return (
-        f"node-{name}"
-        if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"])
-        else name
-    )
+    if name.isdecimal() and all(each["node_id"] != name for each in survey(url)["nodes"]):
+        return f"node-{name}"
+    return name
 
 
 def add(url: str, body: Mapping[str, Any]) -> None:
@@ -190,9 +188,8 @@ def add(url: str, body: Mapping[str, Any]) -> None:
 
 
 def update(url: str, name: str, body: Mapping[str, Any]) -> ListedNodes:
-    return call(
-        url, "PATCH", f"{PATH}/{quote(name, safe='')}", f"cannot change {name}", ListedNodes, body
-    )
+    path = f"{PATH}/{quote(name, safe='')}"
+    return call(url, "PATCH", path, f"cannot change {name}", ListedNodes, body)
 
 
 def set_replicas(
@@ -211,6 +208,7 @@ def set_replicas(
     if number != "all" and not (number.isdecimal() and int(number) > 0):
         raise CommandError("the number of replicas must be a positive number, or all", Exit.USAGE)
     replicas: int | Literal["all"] = "all" if number == "all" else int(number)
+
     listed = survey(url)
     before = _copies(listed)
     after = _copies(listed | {"replicas": replicas})
@@ -220,6 +218,7 @@ def set_replicas(
             f"With {counted(after, 'replica')} instead of {before}, "
             f"a repository survives {failures}."
         )
+
     surplus = counted(max(0, before - after), "copy", "copies")
     statement = f"This deletes {surplus} of each repository, and keeps {after}."
     if dry_run:
@@ -228,7 +227,8 @@ def set_replicas(
     if after < before:
         output.progress(statement)
         confirm("Delete the other copies?")
-    show(set_placement(url, {"replicas": replicas}), output)
+    listed = set_placement(url, {"replicas": replicas})
+    show(listed, output)
 
 
 def set_read_replicas(
@@ -239,7 +239,8 @@ def set_read_replicas(
     output: Output,
 ) -> None:
     """Set how many copies of a repository are kept in each region other than the home region."""
-    show(set_placement(url, {"read_replicas": number}), output)
+    listed = set_placement(url, {"read_replicas": number})
+    show(listed, output)
 
 
 def set_home(
@@ -257,12 +258,10 @@ def set_home(
     if moves:
         confirm(f"Move the voters of all repositories from {before} to {region}?")
     listed = set_placement(url, {"home": region})
-    if region != before:
-        output.progress(
-            f"the home moves from {before} to {region}"
-            if moves
-            else f"the home region is now called {region}"
-        )
+    if moves:
+        output.progress(f"the home moves from {before} to {region}")
+    elif region != before:
+        output.progress(f"the home region is now called {region}")
     show(listed, output)
 
 
@@ -272,11 +271,8 @@ def warn_of_small_region(listed: ListedNodes, drained: str, output: Output) -> N
     region = next(each["region"] for each in listed["nodes"] if each["node_id"] == drained)
     members = [each for each in listed["nodes"] if each["region"] == region]
     left = len([each for each in members if each["state"] == "active"])
-    if (
-        region != listed["home"]
-        and 0 < left < _copies(listed)
-        and any(each["repositories"] for each in members)
-    ):
+    is_small = region != listed["home"] and 0 < left < _copies(listed)
+    if is_small and any(each["repositories"] for each in members):
         output.warning(
             f"Repositories and outposts that {region} votes on will have only "
             f"{counted(left, 'voter')}."
@@ -325,13 +321,7 @@ def watch(url: str, output: Output) -> ListedNodes:
         if listed["settled"]:
             return listed
 
-        states = (
-            (each["node_id"], _joined(_moving(each), each["problem"])) for each in listed["nodes"]
-        )
-        line = (
-            "; ".join(f"{node}: {state}" for node, state in states if state)
-            or "waiting for the nodes to count their copies …"
-        )
+        line = _progress_line(listed)
         if line != shown:
             shown = line
             output.progress(shown)
@@ -351,6 +341,15 @@ def watch(url: str, output: Output) -> ListedNodes:
         time.sleep(2 * POLL_S)
 
 
+def _progress_line(listed: ListedNodes) -> str:
+    parts = []
+    for node in listed["nodes"]:
+        state = _joined(_moving(node), node["problem"])
+        if state:
+            parts.append(f"{node['node_id']}: {state}")
+    return "; ".join(parts) or "waiting for the nodes to count their copies …"
+
+
 def _obstacle(url: str, listed: ListedNodes) -> str:
     """Returns the reason why the moves are blocked, or an empty string if a large repository may
     still be in transit. A draining node does not count as an obstacle, even if it is down."""
@@ -363,6 +362,7 @@ def _obstacle(url: str, listed: ListedNodes) -> str:
                 f"{counted(len(lost), 'repository has', 'repositories have')} no majority, "
                 f"such as {lost[0].reference}"
             )
+
     unwell = [
         each
         for each in listed["nodes"]
@@ -391,6 +391,7 @@ def show(listed: ListedNodes, output: Output) -> None:
         ]
         for each in listed["nodes"]
     ]
+
     notes = [f"replicas: {listed['replicas']}"]
     if listed["replicas"] == "all" and _copies(listed) > 3:
         notes[0] += " (every node stores everything; to spread the load: gitquorum node replicas 3)"
@@ -413,21 +414,14 @@ def _stored(node: ListedNode) -> object:
     if not node["read_replicas"]:
         return node["repositories"]
     behind = f"{node['behind_s']:,.0f} s behind" if node["behind_s"] else ""
-    return _joined(
-        f"{node['repositories']:,}" if node["repositories"] else "",
-        counted(node["read_replicas"], "read replica"),
-        behind,
-    )
+    voted_on = f"{node['repositories']:,}" if node["repositories"] else ""
+    return _joined(voted_on, counted(node["read_replicas"], "read replica"), behind)
 
 
 def _moving(node: ListedNode) -> str:
-    return _joined(
-        *(
-            f"{count:,} {way}"
-            for way, count in (("incoming", node["incoming"]), ("outgoing", node["outgoing"]))
-            if count
-        )
-    )
+    incoming = f"{node['incoming']:,} incoming" if node["incoming"] else ""
+    outgoing = f"{node['outgoing']:,} outgoing" if node["outgoing"] else ""
+    return _joined(incoming, outgoing)
 
 
 def _joined(*parts: str) -> str:
@@ -439,13 +433,8 @@ def _regions(listed: ListedNodes) -> set[str]:
 
 
 def _copies(listed: ListedNodes) -> int:
-    active = len(
-        [
-            each
-            for each in listed["nodes"]
-            if each["state"] == "active" and each["region"] == listed["home"]
-        ]
-    )
+    regions = (each["region"] for each in listed["nodes"] if each["state"] == "active")
+    active = sum(region == listed["home"] for region in regions)
     return active if listed["replicas"] == "all" else min(active, listed["replicas"])
 
 
@@ -462,17 +451,13 @@ def call(
     shape: type[Body],
     body: Mapping[str, Any] | None = None,
 ) -> Body:
+    timeout_s = SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S
     try:
-        answer = request(
-            url,
-            method,
-            path,
-            body=body,
-            timeout_s=SURVEY_TIMEOUT_S if method == "GET" else TIMEOUT_S,
-        )
+        answer = request(url, method, path, body=body, timeout_s=timeout_s)
     except NodeSilent as error:
         code = Exit.UNKNOWN if error.sent and method != "GET" else Exit.UNAVAILABLE
         raise CommandError(f"{error}; it is safe to run this command again", code) from error
+
     if answer.problem.get("type", "").endswith("/no-such-path"):
         raise CommandError(
             f"{what}: {url} runs a version that is too old; "

@@ -48,30 +48,15 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
     }
     stranded = _stranded(cluster)
     if blocked or lost != cluster.silent or any(name not in stuck for name in cluster.rejoining):
-        later = [
-            *(f"{name} cannot rejoin: {why}" for name, why in stuck.items()),
-            _lost(cluster, lost) if lost else "",
-        ]
+        later = [f"{name} cannot rejoin: {why}" for name, why in stuck.items()]
+        if lost:
+            later.append(_lost(cluster, lost))
         fix = f"solve the other problems first, or wait for the nodes that are rejoining; {AGAIN}"
         return [
             Check("recovery", "problem", detail, fix) for detail in (*later, stranded) if detail
         ]
-    # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such
-    # a repository.
-    voters = {
-        name
-        for each in cluster.stranded
-        if each.source and cluster.has_majority
-        for name in each.unrestored
-    }
-    newest = [
-        each.rolled_back
-        for each in cluster.stranded
-        if each.rolled_back in stuck and cluster.has_majority
-    ]
-    first = next(
-        (name for name in (*newest, *stuck) if name in (*newest, *cluster.rejoining, *voters)), None
-    )
+
+    first = _first_to_rejoin(cluster, list(stuck))
     if first:
         return [_rejoin(cluster, first, stuck[first])]
     needed = _indispensable(cluster, lost)
@@ -79,33 +64,11 @@ def way_out(cluster: Availability, *, blocked: bool) -> list[Check]:
         return [_replace(cluster, needed)]
     active = [name for name in lost if name in cluster.having("active")]
     if active:
-        fix = (
-            f"{_bring_back(cluster, active)}; if lost for good, "
-            f"copy the repositories to other nodes, and {AGAIN}"
-        )
-        return [
-            Check(
-                "lost nodes",
-                "problem",
-                _lost(cluster, lost),
-                fix,
-                _node(cluster, *(f"drain {each}" for each in active)),
-            )
-        ]
+        return [_drain(cluster, lost, active)]
     if stranded:
         return [_recover(cluster, stranded)]
     if lost:
-        detail = f"{_silent(lost)}, and will count towards the cluster's majority until removed"
-        commands = _node(cluster, "list --watch", *(f"remove {name} --yes" for name in lost))
-        return [
-            Check(
-                "lost nodes",
-                "problem",
-                detail,
-                f"{_bring_back(cluster, lost)}; if lost for good, remove",
-                commands,
-            )
-        ]
+        return [_remove(cluster, lost)]
     return _moves(cluster) + _lost_history(cluster)
 
 
@@ -114,28 +77,32 @@ def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool)
     ``may_drain`` is true if nothing else is wrong, so the repositories can be moved."""
     place = cluster.by_id[name]
     detail = f"{name} cannot write: {reason}"
-    fix = (
-        f"free space in {'its data directory' if place.address else place.data}, "
-        "and the node resumes by itself"
-    )
-    if (
-        not may_drain
-        or not cluster.has_majority
-        or name not in cluster.members
-        or _too_few(cluster, [name])
-    ):
+    where = "its data directory" if place.address else place.data
+    fix = f"free space in {where}, and the node resumes by itself"
+    can_drain = may_drain and cluster.has_majority and name in cluster.members
+    if not can_drain or _too_few(cluster, [name]):
         return Check("nodes", "problem", detail, fix)
+
+    fix += "; or move its repositories to other nodes, and remove it"
     commands = _node(cluster, f"drain {name} --watch", f"remove {name} --yes")
-    return Check(
-        "nodes",
-        "problem",
-        detail,
-        f"{fix}; or move its repositories to other nodes, and remove it",
-        commands,
-    )
+    return Check("nodes", "problem", detail, fix, commands)
 
 
 # ---------------------------------------------------------------- the steps
+
+
+def _first_to_rejoin(cluster: Availability, stuck: Sequence[str]) -> str | None:
+    for each in cluster.stranded:
+        if each.rolled_back in stuck and cluster.has_majority:
+            return each.rolled_back
+
+    # A rejoin cannot restore a repository if all its copies are lost. Recovery step 4 abandons such
+    # a repository.
+    candidates = set(cluster.rejoining)
+    for each in cluster.stranded:
+        if each.source and cluster.has_majority:
+            candidates.update(each.unrestored)
+    return next((name for name in stuck if name in candidates), None)
 
 
 def _rejoin(cluster: Availability, name: str, why: str) -> Check:
@@ -153,23 +120,21 @@ def _rejoin(cluster: Availability, name: str, why: str) -> Check:
 
 def rejoin_losses(cluster: Availability) -> tuple[Loss, ...]:
     """Returns what may be lost if the cluster continues with the data of its working nodes."""
-    return (
-        _losses(cluster, cluster.stranded)
-        if cluster.survey and cluster.survey["version"]
-        else _unlisted_losses(cluster)
-    )
+    if cluster.survey and cluster.survey["version"]:
+        return _losses(cluster, cluster.stranded)
+    return _unlisted_losses(cluster)
 
 
 def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
-    detail = f"{_silent(needed)}, and " + (
-        "no other node can take the copies"
-        if cluster.has_majority
-        else "the other nodes are too few to change the cluster"
-    )
+    if cluster.has_majority:
+        detail = f"{_silent(needed)}, and no other node can take the copies"
+    else:
+        detail = f"{_silent(needed)}, and the other nodes are too few to change the cluster"
     fix = f"{_bring_back(cluster, needed)}; if lost for good, "
     places = [cluster.by_id[name] for name in needed if name in cluster.by_id]
     command = f"gitquorum node replace {' '.join(needed)}"
     problem = partial(Check, "lost nodes", "problem", detail)
+
     if len(places) == len(needed) and all(map(is_lost, places)):
         return problem(
             f"{fix}start again with a new key and no data, and {AGAIN}", (f"{command} --yes",)
@@ -186,6 +151,16 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
     return problem(fix, (f"{command} --accept-loss --yes",), rejoin_losses(cluster))
 
 
+def _drain(cluster: Availability, lost: Sequence[str], active: Sequence[str]) -> Check:
+    fix = (
+        f"{_bring_back(cluster, active)}; if lost for good, "
+        f"copy the repositories to other nodes, and {AGAIN}"
+    )
+    detail = _lost(cluster, lost)
+    commands = _node(cluster, *(f"drain {name}" for name in active))
+    return Check("lost nodes", "problem", detail, fix, commands)
+
+
 def _recover(cluster: Availability, detail: str) -> Check:
     lines = dict.fromkeys(line for each in cluster.stranded for line in each.commands)
     # A rejoin command already has --node. Adding a second --node would make the wrong node rejoin.
@@ -199,6 +174,13 @@ def _recover(cluster: Availability, detail: str) -> Check:
     return Check(
         "repositories", "problem", detail, fix, tuple(commands), _losses(cluster, cluster.stranded)
     )
+
+
+def _remove(cluster: Availability, lost: Sequence[str]) -> Check:
+    detail = f"{_silent(lost)}, and will count towards the cluster's majority until removed"
+    commands = _node(cluster, "list --watch", *(f"remove {name} --yes" for name in lost))
+    fix = f"{_bring_back(cluster, lost)}; if lost for good, remove"
+    return Check("lost nodes", "problem", detail, fix, commands)
 
 
 def _moves(cluster: Availability) -> list[Check]:
@@ -228,12 +210,8 @@ def _moves(cluster: Availability) -> list[Check]:
 def _not_added(node: ClusterNode) -> Check:
     detail = f"{node.id} runs, but has not been added to the cluster"
     if node.address:
-        return Check(
-            "nodes",
-            "problem",
-            detail,
-            "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)",
-        )
+        fix = "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)"
+        return Check("nodes", "problem", detail, fix)
     return Check("nodes", "problem", detail, "gitquorum up", ("gitquorum up",))
 
 
@@ -249,12 +227,12 @@ def _can_start(cluster: Availability, name: str) -> bool:
 def _indispensable(cluster: Availability, lost: Sequence[str]) -> list[str]:
     """The lost nodes that cannot be drained."""
     members = [name for name in lost if name not in cluster.having("joining")]
-    if not cluster.has_majority:
-        voters = next(
-            (each.voters for each in cluster.stranded if each.id == ACCESS_REPOSITORY.key), members
-        )
-        return [name for name in members if name in voters]
-    return _too_few(cluster, members)
+    if cluster.has_majority:
+        return _too_few(cluster, members)
+    for each in cluster.stranded:
+        if each.id == ACCESS_REPOSITORY.key:
+            return [name for name in members if name in each.voters]
+    return members
 
 
 def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
@@ -267,12 +245,12 @@ def _too_few(cluster: Availability, leaving: Sequence[str]) -> list[str]:
         if cluster.members[name]["region"] == cluster.survey["home"]
     ]
     needed = ACTIVE_MIN if cluster.survey["replicas"] == "all" else cluster.survey["replicas"]
-    return [name for name in leaving if name in home][max(0, len(home) - needed) :]
+    spare = max(0, len(home) - needed)
+    return [name for name in leaving if name in home][spare:]
 
 
 def _lost(cluster: Availability, lost: Sequence[str]) -> str:
-    """Explains why the cluster does not automatically replace the copies that were on the lost
-    nodes."""
+    """Explains why the cluster does not replace the copies of the lost nodes by itself."""
     active = [name for name in lost if name in cluster.having("active")]
     regions = [
         cluster.members[name]["region"] for name in lost if name in cluster.having("active", "gone")
@@ -305,12 +283,10 @@ def _bring_back(cluster: Availability, names: Sequence[str]) -> str:
 def _node(cluster: Availability, *arguments: str) -> tuple[str, ...]:
     """Builds ``gitquorum node`` commands that contact a working node, preferably a node that is not
     being removed."""
-    staying = [
-        name for name in cluster.working if not any(name in each.split() for each in arguments)
-    ]
-    return tuple(
-        f"gitquorum node {each} --node {(staying or cluster.working)[0]}" for each in arguments
-    )
+    named = {word for each in arguments for word in each.split()}
+    staying = [name for name in cluster.working if name not in named]
+    contacts = staying or cluster.working
+    return tuple(f"gitquorum node {each} --node {contacts[0]}" for each in arguments)
 
 
 # ---------------------------------------------------------------- repositories
@@ -340,13 +316,16 @@ def _lost_history(cluster: Availability) -> list[Check]:
                 lacking.setdefault(copy.id, {})[name] = copy
     found = []
     for holders in lacking.values():
-        source, copy = max(
-            holders.items(),
-            key=lambda holder: (holder[1].position.version, holder[0] in holder[1].voters.nodes),
-        )
+        source, copy = max(holders.items(), key=_rank)
         if holders.keys() >= set(copy.voters.nodes):
             found.append(_new_history(copy, source, cluster.by_id[source].url))
     return found
+
+
+def _rank(holder: tuple[str, Copy]) -> tuple[int, bool]:
+    """Prefers the newest copy, and among those a voter's."""
+    name, copy = holder
+    return copy.position.version, name in copy.voters.nodes
 
 
 def _new_history(copy: Copy, source: str, url: str) -> Check:
@@ -355,12 +334,9 @@ def _new_history(copy: Copy, source: str, url: str) -> Check:
         f"{reference(copy.id, copy.name, copy.state)}; its refs are intact"
     )
     if copy.id == ACCESS_REPOSITORY.key or copy.state not in ("live", "trash"):
-        return Check(
-            "history",
-            "problem",
-            detail,
-            "bring back a disk that has it, or restore a backup into a new cluster",
-        )
+        fix = "bring back a disk that has it, or restore a backup into a new cluster"
+        return Check("history", "problem", detail, fix)
+
     commands = [f"gitquorum repo recover --id {copy.id} --from {source} --accept-loss"]
     if copy.state == "live" and not _is_archived(url, copy.name):
         commands = [

@@ -85,32 +85,28 @@ def verify(
         path += "?id"
     # Check that the ID exists, because scrubbing an unknown ID would report success.
     if by_id and name is not None:
-        stored(first_alive((node.url for node in home.load().nodes), local=home.exists), name)
+        url = first_alive((node.url for node in home.load().nodes), local=home.exists)
+        stored(url, name)
+
     nodes = at_once(lambda node: _scrub(node, path, output), home.load().nodes)
     alive = [node for node in nodes if not node["problem"]]
     if not alive:
-        # Raises an error if no node is reachable.
+        # This raises an error if no node is reachable.
         first_alive((node["url"] for node in nodes), local=home.exists)
         raise CommandError(
             "; ".join(f"{node['id']}: {node['problem']}" for node in nodes), Exit.UNAVAILABLE
         )
     _check_one_cluster(alive)
-    replicas = _compare(
-        alive[0]["url"], name, {node["id"] for node in alive}, by_id=by_id, keep=output.as_json
-    )
-    _add_references(alive[0]["url"], [report for node in nodes for report in node["reports"]])
-    found = sum(len(node["reports"]) for node in nodes)
-    silent = [node["id"] for node in nodes if node["problem"]]
-    clean = (
-        not found
-        and not silent
-        and not any(node["skipped"] for node in nodes)
-        and all(r["agree"] for r in replicas)
-    )
-    output.result(
-        {"clean": clean, "nodes": nodes, "repositories": replicas},
-        None if output.as_json else _human(nodes),
-    )
+
+    url = alive[0]["url"]
+    answering = {node["id"] for node in alive}
+    replicas = _compare(url, name, answering, by_id=by_id, keep=output.as_json)
+    _add_references(url, [report for node in nodes for report in node["reports"]])
+
+    has_findings = any(node["reports"] or node["problem"] or node["skipped"] for node in nodes)
+    clean = not has_findings and all(each["agree"] for each in replicas)
+    result = {"clean": clean, "nodes": nodes, "repositories": replicas}
+    output.result(result, None if output.as_json else _human(nodes))
     if not clean:
         raise CommandError(_verdict(nodes, replicas))
 
@@ -141,8 +137,9 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
     try:
         before = get(node.url, "/scrub")
         begun = request(node.url, "POST", path)
-        if not begun.ok or not before.ok:
-            return {**result, "problem": (before if begun.ok else begun).reason}
+        for answer in (begun, before):
+            if not answer.ok:
+                return {**result, "problem": answer.reason}
         progress = Progress(output, SHOWN_S)
         while True:
             state = get(node.url, "/scrub").body_as(ScrubProgress)
@@ -154,12 +151,10 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
             time.sleep(POLL_S)
     except NodeSilent as error:
         return {**result, "problem": str(error)}
+
     new = state["found"] - before.body_as(ScrubProgress)["found"]
-    reports = (
-        [Finding(**each, reference=each["repository"]) for each in state["reports"][-new:]]
-        if new > 0
-        else []
-    )
+    latest = state["reports"][-new:] if new > 0 else []
+    reports = [Finding(**each, reference=each["repository"]) for each in latest]
     return {
         **result,
         "reports": reports,
@@ -178,11 +173,10 @@ def _compare(
     version seen at the start.
     """
     replicas_of = _stored_replicas if by_id else _replicas
-    listed = (
-        iter([str(repository_name(name))])
-        if name is not None
-        else (repo["repo_id"] for repo in each_listed(url))
-    )
+    if name is not None:
+        listed = iter([str(repository_name(name))])
+    else:
+        listed = (repo["repo_id"] for repo in each_listed(url))
     found = dict[str, list[Replica]]()
     targets = dict[str, int]()
 
@@ -199,7 +193,8 @@ def _compare(
         )
 
     while page := list(islice(listed, LONG_PAGE)):
-        for repo, replicas in zip(page, at_once(partial(replicas_of, url), page), strict=True):
+        answers = at_once(partial(replicas_of, url), page)
+        for repo, replicas in zip(page, answers, strict=True):
             found[repo] = replicas
             targets[repo] = max(each["version"] or 0 for each in replicas)
             if not keep and _consistent(replicas) and reached(repo):
@@ -211,7 +206,9 @@ def _compare(
         if not behind:
             break
         time.sleep(POLL_S)
-        found.update(zip(behind, at_once(partial(replicas_of, url), behind), strict=True))
+        answers = at_once(partial(replicas_of, url), behind)
+        found.update(zip(behind, answers, strict=True))
+
     return [
         {
             "repo_id": repo,
@@ -279,11 +276,10 @@ def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
         silent = ", ".join(
             replica["node_id"] for replica in each["replicas"] if replica["version"] is None
         )
-        unknown = silent and _consistent(each["replicas"])
-        parts.append(
-            f"{each['repo_id']}: "
-            + (f"not compared with {silent}" if unknown else "the replicas differ")
-        )
+        if silent and _consistent(each["replicas"]):
+            parts.append(f"{each['repo_id']}: not compared with {silent}")
+        else:
+            parts.append(f"{each['repo_id']}: the replicas differ")
     if len(differing) > DIFFERENCES_SHOWN:
         parts.append(
             f"and {len(differing) - DIFFERENCES_SHOWN:,} more repositories, which --json lists"

@@ -49,8 +49,7 @@ from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum"
 LOCK_WAIT_S = 120.0
-"""Must exceed the longest run of ``up``, so that a second ``up`` can wait for the first one without
-timing out."""
+"""Must exceed the longest run of ``up``, so that a second ``up`` can wait for the first one."""
 
 METRICS_ABOVE = 1000
 """The offset of a node's metrics port from its main port."""
@@ -179,7 +178,8 @@ class NoCluster(CommandError):
 
 
 def how_to_run(installation: Installation) -> str:
-    start, stop = (" && ".join(commands) for commands in (installation.start, installation.stop))
+    start = " && ".join(installation.start)
+    stop = " && ".join(installation.stop)
     return (
         f"To stop the node, run: {installation.advice(stop)}. To start it: {start}. "
         f"To read its log: {installation.logs}"
@@ -248,7 +248,7 @@ class Home:
         Raises:
             CommandError: the folder may not belong to the current user.
         """
-        # Isdir is also false if the current directory is inaccessible, e.g. after sudo -u.
+        # ``isdir`` is also false if the current directory is inaccessible, as after sudo -u.
         if not os.path.isdir(self.folder):
             return
         if self.folder.stat().st_mode & 0o077:
@@ -296,7 +296,11 @@ class Home:
         )
         regions = tuple(data.get("regions", ()))
         return Cluster(
-            data["name"], nodes, BrokerChoice(**data["broker"]), data.get("account", ""), regions
+            name=data["name"],
+            nodes=nodes,
+            broker=BrokerChoice(**data["broker"]),
+            account=data.get("account", ""),
+            regions=regions,
         )
 
     def _of_one_node(self) -> Cluster:
@@ -314,6 +318,7 @@ class Home:
             raise CommandError(
                 f"{self.config} cannot be used: {error!r}; correct the file"
             ) from error
+
         broker = urlsplit(url.partition(",")[0])
         port = broker.port or (5671 if broker.scheme == "amqps" else 5672)
         choice = (
@@ -330,39 +335,32 @@ class Home:
         listed = load_nodes(self.folder / settings.get("data_dir", "data"), self.folder / "key.pem")
         if listed is None:
             return configured
-        found = {
-            node: each.address(configured.get(node))
-            for node, each in listed.nodes.items()
-            if each.state != "removed"
-        }
-        return {
-            node: configured.get(node, url) if node == settings["node_id"] else url
-            for node, url in found.items()
-        }
+
+        found = {}
+        for node, each in listed.nodes.items():
+            if each.state != "removed":
+                url = each.address(configured.get(node))
+                found[node] = configured.get(node, url) if node == settings["node_id"] else url
+        return found
 
     def save(self, cluster: Cluster) -> None:
         self.make()
         data = {
             "format": _FORMAT,
             "name": cluster.name,
-            "nodes": [
-                {
-                    "id": node.id,
-                    "port": node.port,
-                    **({"region": node.region} if node.region else {}),
-                }
-                for node in cluster.nodes
-            ],
+            "nodes": [_saved_node(node) for node in cluster.nodes],
             "broker": asdict(cluster.broker),
             "account": cluster.account,
-            **({"regions": cluster.regions} if cluster.regions else {}),
         }
-        finishes = self.unfinished.exists()
-        write_private_text(
-            self.unfinished if finishes else self.file, json.dumps(data, indent=2) + "\n"
-        )
-        if finishes:
+        if cluster.regions:
+            data["regions"] = cluster.regions
+
+        text = json.dumps(data, indent=2) + "\n"
+        if self.unfinished.exists():
+            write_private_text(self.unfinished, text)
             self.unfinished.replace(self.file)
+        else:
+            write_private_text(self.file, text)
 
     def mark_unfinished(self) -> None:
         """Atomically marks the node folders as invalid until the next ``save``. The mark prevents a
@@ -392,17 +390,15 @@ class Home:
             own = next((node for node in self.load().nodes if node.folder == self.folder), None)
             advice = f". {how_to_run(own.installation)}" if own else ""
             raise CommandError(
-                (
-                    f"{self.folder} is the folder of one node, not of a local cluster: "
-                    "specify another folder with --directory"
-                )
-                + advice,
+                f"{self.folder} is the folder of one node, not of a local cluster: "
+                f"specify another folder with --directory{advice}",
                 Exit.USAGE,
             )
         if make:
             self.make()
         elif not self.folder.is_dir():
-            self.load()
+            self.load()  # raises ``NoCluster``
+
         give_up_at = time.monotonic() + wait_s
         with open(self.folder / "lock", "w") as file:
             while not _try_lock(file.fileno()):
@@ -413,6 +409,13 @@ class Home:
                     )
                 time.sleep(0.1)
             yield
+
+
+def _saved_node(node: ClusterNode) -> dict[str, object]:
+    saved: dict[str, object] = {"id": node.id, "port": node.port}
+    if node.region:
+        saved["region"] = node.region
+    return saved
 
 
 def _try_lock(descriptor: int) -> bool:

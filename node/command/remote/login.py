@@ -32,10 +32,10 @@ from node.common.text.files import decode, read_limited
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
-    """Returns the cluster folder if commands in this directory would use that folder instead of a
-    saved login."""
-    yields = isinstance(home_of(context), MachineNode) and not context.obj.home_is_named
-    return None if context.obj.uses_login or yields else home_of(context).folder
+    """Returns the cluster folder, if commands in this directory prefer it to a saved login."""
+    home = home_of(context)
+    defers_to_login = isinstance(home, MachineNode) and not context.obj.home_is_named
+    return None if context.obj.uses_login or defers_to_login else home.folder
 
 
 def login(
@@ -79,27 +79,18 @@ def login(
             )
     if ca_file and ca_fingerprint is not None:
         raise CommandError("--ca-file and --ca-fingerprint cannot be used together", Exit.USAGE)
+
     with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
         ca = trust.read_ca(file) if file else ""
         for url in urls:
             answer = request(url, "GET", "/livez", unknown=True)
             if answer.body != Alive(status="alive"):
                 raise not_a_node(url, answer)
-        is_open = (
-            request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI).get("access") == "open"
-        )
-        token = "" if is_open else _read_token(urls[0])
+        anonymous = request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI)
+        token = "" if anonymous.get("access") == "open" else _read_token(urls[0])
         for url in urls:
-            answer = request(
-                url,
-                "GET",
-                "/whoami",
-                headers={"Authorization": f"Bearer {token}"} if token else {},
-                unknown=True,
-            )
-            if answer.status == 401:
-                raise CommandError(f"{url} rejected the token: {answer.reason}")
-            who = answer.require(f"cannot sign in to {url}", WhoAmI)
+            who = _check_token(url, token)
+
     store.save(store.Login(urls), who["account"] or "token", token, ca)
     lines = [f"signed in to {', '.join(urls)} as {_describe(who)}"]
     problem = store.configure_git()
@@ -117,14 +108,20 @@ def login(
         )
 
 
+def _check_token(url: str, token: str) -> WhoAmI:
+    headers = {"Authorization": f"Bearer {token}"} if token else {}
+    answer = request(url, "GET", "/whoami", headers=headers, unknown=True)
+    if answer.status == 401:
+        raise CommandError(f"{url} rejected the token: {answer.reason}")
+    return answer.require(f"cannot sign in to {url}", WhoAmI)
+
+
 def _ca_file(
     url: str, given: Path | None, fingerprint: str | None
 ) -> AbstractContextManager[Path | None]:
-    return (
-        nullcontext(given or trust.ca_file(url))
-        if fingerprint is None
-        else fetched_ca(url, fingerprint)
-    )
+    if fingerprint is None:
+        return nullcontext(given or trust.ca_file(url))
+    return fetched_ca(url, fingerprint)
 
 
 def whoami(url: NodeUrl, output: Output) -> None:
@@ -174,14 +171,14 @@ def logout(
 def _server(text: str) -> str:
     """Returns the server's URL. A clone URL is accepted too."""
     url = node_url(text)
-    return url.rsplit("/", 2)[0] if url.endswith(".git") and url.count("/") >= 4 else url
+    is_clone_url = url.endswith(".git") and url.count("/") >= 4
+    return url.rsplit("/", 2)[0] if is_clone_url else url
 
 
 def _read_token(url: str) -> str:
     if not sys.stdin.isatty():
-        text = decode(
-            read_limited(sys.stdin.buffer, "standard input"), "standard input", errors="replace"
-        )
+        data = read_limited(sys.stdin.buffer, "standard input")
+        text = decode(data, "standard input", errors="replace")
     else:
         text = os.environ.get(TOKEN_VARIABLE) or getpass.getpass(f"Token for {url}: ")
     token = clean_token(text or os.environ.get(TOKEN_VARIABLE, ""), "the input")
@@ -223,7 +220,8 @@ def fetched_ca(url: str, given: str) -> Iterator[Path]:
         file.write_text(pinned)
         # During a rotation, the verified node also vouches for the second CA.
         with trust.trusting(file):
-            file.write_text("".join(_authorities(url, verify=True).values()) or pinned)
+            published = _authorities(url, verify=True)
+            file.write_text("".join(published.values()) or pinned)
         yield file
 
 

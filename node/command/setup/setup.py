@@ -71,6 +71,7 @@ def setup(
             f"setup always uses {home.folder}: omit --directory, and unset GITQUORUM_HOME",
             Exit.USAGE,
         )
+
     service.check_root()
     with service.alone():
         with as_owner_of(home.folder):
@@ -80,37 +81,36 @@ def setup(
             given_up = _given_up(home.folder) if starts_over else []
         if record is None and isinstance(plan, Founding):
             plan = replace(plan, broker=with_broker_password(plan.broker))
-            given_up += (
-                _lost_since(plan.backup, plan.number, with_keys=bool(plan.shared))
-                if plan.backup
-                else []
-            )
+            if plan.backup:
+                given_up += _lost_since(plan.backup, plan.number, with_keys=bool(plan.shared))
         had_node = force or (home.folder / FORMER).exists()
+
         if dry_run:
-            checks = (
-                _checked(home.folder, plan, output, had_node)
-                if record is None and plan and not starts_over
-                else []
-            )
+            checks = []
+            if record is None and plan and not starts_over:
+                checks = _checked(home.folder, plan, output, had_node)
             steps = given_up + _steps(home.folder, plan, record)
-            text = "\n".join(
-                (
-                    "Nothing was changed. Without --dry-run, setup would:",
-                    *(f"  {step}" for step in steps),
-                )
-            )
-            output.result({"checks": [asdict(each) for each in checks], "steps": steps}, text)
+            _show_dry_run(checks, steps, output)
             return
+
         if given_up:
             show_first(given_up, output, confirm, dry_run=False)
         try:
             if record is None and plan:
-                _make_room(home.folder, plan, output) if starts_over else _checked(
-                    home.folder, plan, output, had_node
-                )
-            _run(context, home, _configured(home.folder, plan, record, output), plan, output)
+                if starts_over:
+                    _make_room(home.folder, plan, output)
+                else:
+                    _checked(home.folder, plan, output, had_node)
+            record = _configured(home.folder, plan, record, output)
+            _run(context, home, record, plan, output)
         except KeyboardInterrupt:
             raise CommandError("interrupted; to continue, run the same command again") from None
+
+
+def _show_dry_run(checks: list[Check], steps: list[str], output: Output) -> None:
+    lines = ["Nothing was changed. Without --dry-run, setup would:"]
+    lines += (f"  {step}" for step in steps)
+    output.result({"checks": [asdict(each) for each in checks], "steps": steps}, "\n".join(lines))
 
 
 def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
@@ -135,33 +135,27 @@ def _starts_over(home: MachineNode, plan: Plan) -> bool:
         return False
     earlier = folder.earlier_run(home.folder, plan)
     standing, peers = former.standings(home)
-    if earlier and (
-        isinstance(plan, Joining) or not earlier.finished or standing not in ("new", "rejoining")
-    ):
+    is_outside = standing in ("new", "rejoining")
+    if earlier and (isinstance(plan, Joining) or not earlier.finished or not is_outside):
         return False
-    if peers and not (
-        isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id
-    ):
-        raise CommandError(
-            f"nothing was changed, because {', '.join(peers)} still count this machine's node as "
-            "a member; check it with: gitquorum doctor. To take it out of that cluster, "
-            "see docs/run/scaling.md, Remove a node",
-            Exit.USAGE,
-        )
-    return True
+    if not peers:
+        return True
+    if isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id:
+        return True
+    raise CommandError(
+        f"nothing was changed, because {', '.join(peers)} still count this machine's node as "
+        "a member; check it with: gitquorum doctor. To take it out of that cluster, "
+        "see docs/run/scaling.md, Remove a node",
+        Exit.USAGE,
+    )
 
 
 def _given_up(place: Path) -> list[str]:
-    steps = [
-        (
-            f"stop this machine's node, and move its {former.repositories_in(place)} to "
-            f"{place}/data/{FORMER}"
-        )
-    ]
-    return (
-        steps
-        + ["end the nightly backup, because a new cluster needs a new folder"] * service.has_timer()
-    )
+    repositories = former.repositories_in(place)
+    steps = [f"stop this machine's node, and move its {repositories} to {place}/data/{FORMER}"]
+    if service.has_timer():
+        steps.append("end the nightly backup, because a new cluster needs a new folder")
+    return steps
 
 
 def _lost_since(backup: Path, number: int | None, *, with_keys: bool) -> list[str]:
@@ -204,7 +198,8 @@ def _make_room(place: Path, plan: Plan, output: Output) -> None:
         raise
     service.remove_timer()
     with as_owner_of(place):
-        output.progress(f"the earlier node's data is in {former.put_aside(place)}")
+        aside = former.put_aside(place)
+        output.progress(f"the earlier node's data is in {aside}")
 
 
 def _checked(place: Path, plan: Plan, output: Output, had_node: bool) -> list[Check]:
@@ -261,8 +256,9 @@ def _configured(place: Path, plan: Plan | None, record: Record | None, output: O
             "then try again"
         )
     with as_owner_of(place):
-        again = isinstance(plan, Joining) and folder.is_invited_again(place, record, plan)
-        return folder.redeem(place, plan, output) if again and isinstance(plan, Joining) else record
+        if isinstance(plan, Joining) and folder.is_invited_again(place, record, plan):
+            return folder.redeem(place, plan, output)
+        return record
 
 
 def _run(
@@ -275,24 +271,24 @@ def _run(
         use_folder(context, home, named=True)
     service.install_unit(home.folder, node.url)
     service.start()
+
     # An operator has accepted one loss, and no later one.
-    notes = wait_for_node(
-        home,
-        node,
-        output,
-        plan.invitation.sources if isinstance(plan, Joining) and not record.finished else (),
-    )
+    sources = plan.invitation.sources if isinstance(plan, Joining) and not record.finished else ()
+    notes = wait_for_node(home, node, output, sources)
+
     restores = "--restore" in record.arguments
-    failure = restoring.restore_backup(node, record) if restores and not record.finished else None
+    failure = None
+    if restores and not record.finished:
+        failure = restoring.restore_backup(node, record)
+
     if other := home.other_login:
         notes.append(
             f"your login to {other} takes precedence over this node; use -C {home.folder}, or: "
             "gitquorum logout"
         )
     with as_owner_of(home.folder):
-        summarize(
-            node, record, notes, output, restoring.invite_others(node, record) if restores else []
-        )
+        invited = restoring.invite_others(node, record) if restores else []
+        summarize(node, record, notes, output, invited)
         folder.mark_finished(home.folder, record)
     if failure:
         raise failure
