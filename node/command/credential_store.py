@@ -117,21 +117,20 @@ class CredentialStore:
                 key = read_private(node.key)
             except KeyRefused:
                 continue
-            return (
-                operators.secret(cluster.name, NodeId(node.id), int(time.time()), key.sign, to)
-                if cluster
-                else ""
-            )
+            if cluster:
+                return operators.secret(
+                    cluster.name, NodeId(node.id), int(time.time()), key.sign, to
+                )
+            return ""
         return ""
 
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
         """Finds the node at ``url``.
         In a local cluster with regions, ``url`` may also be the node's inter-region address."""
-        linked = (
-            cluster.regions
-            if cluster.regions and processes.running(LinkFiles.within(self._home.folder))
-            else ()
-        )
+        if cluster.regions and processes.running(LinkFiles.within(self._home.folder)):
+            linked = cluster.regions
+        else:
+            linked = ()
         # After a swap, two nodes match.
         for node in sorted(cluster.nodes, key=lambda each: each.folder != self._home.folder):
             if _address(url) in map(

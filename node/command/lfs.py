@@ -61,11 +61,10 @@ def prune(
                 f"/-/bucket/unneeded/{prefix:02x}",
                 timeout_s=PRUNE_S,
             )
-            failed = (
-                f"stopped after {counted(len(files), 'file')}"
-                if files
-                else "the bucket was not pruned"
-            )
+            if files:
+                failed = f"stopped after {counted(len(files), 'file')}"
+            else:
+                failed = "the bucket was not pruned"
             files += answer.require(failed, UnneededFiles)["files"]
     what = (
         f"{counted(len(files), 'file')}, {sum(file['size_bytes'] for file in files) / 1e6:,.1f} MB"
@@ -74,9 +73,8 @@ def prune(
         output.result(
             files, table(("file", "bytes", "upload"), [tuple(file.values()) for file in files])
         )
-    told = (
-        f"deleted {what}"
-        if delete
-        else f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
-    )
+    if delete:
+        told = f"deleted {what}"
+    else:
+        told = f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")

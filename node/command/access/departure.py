@@ -147,11 +147,11 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     if choices.dry_run:
         leaving.report(result, "nothing was changed")
         return
-    if not confirm(
-        f"Settle what {name} has left?"
-        if was_removed
-        else f"Remove the {noun} {name}? The name cannot be reused."
-    ):
+    if was_removed:
+        question = f"Settle what {name} has left?"
+    else:
+        question = f"Remove the {noun} {name}? The name cannot be reused."
+    if not confirm(question):
         raise CommandError("nothing was changed" if was_removed else f"{name} was not removed")
     is_own = leaving.is_own()
     leaving.settle("" if was_removed else f"{name} was not removed, and ")

@@ -160,12 +160,8 @@ def show_list(url: NodeUrl, holder: KeyHolder, output: Output) -> None:
         f"{holder.name} has no SSH keys; to add one: "
         f"gitquorum key add ~/.ssh/id_ed25519.pub{holder.option}"
     )
-    output.result(
-        found,
-        table(("key", "fingerprint", "may", "expires", "last used", "added by"), rows)
-        if found
-        else none,
-    )
+    columns = ("key", "fingerprint", "may", "expires", "last used", "added by")
+    output.result(found, table(columns, rows) if found else none)
 
 
 def remove(

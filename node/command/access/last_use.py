@@ -36,9 +36,8 @@ def last_uses(url: str, holder: str, names: Collection[str], output: Output) -> 
 
 
 def described(use: Use) -> str:
-    return LastUse(
-        *(
-            date.fromisoformat(day) if day else None
-            for day in (use["last_used"], use["unused_after"])
-        )
-    ).describe()
+    return LastUse(_date(use["last_used"]), _date(use["unused_after"])).describe()
+
+
+def _date(day: str | None) -> date | None:
+    return date.fromisoformat(day) if day else None

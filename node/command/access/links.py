@@ -86,11 +86,9 @@ def unlink(
                 each for each in links.at(linked, issuer).values() if subject not in (None, each)
             )
         )
-        return (
-            f"{account} can still sign in with {issuer} as {left}"
-            if left
-            else f"{account} can no longer sign in with {issuer}"
-        )
+        if left:
+            return f"{account} can still sign in with {issuer} as {left}"
+        return f"{account} can no longer sign in with {issuer}"
 
     before, changed = _change(url, account, issuer, patch_of)
     output.result(

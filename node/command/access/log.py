@@ -35,10 +35,6 @@ def show(
         for each in found
         for what in ([each["problem"]] if each["problem"] else words(each["before"], each["after"]))
     ]
-    output.result(
-        found,
-        table(("time (UTC)", "who", "record", "change"), rows)
-        if found
-        else "no change that you may see",
-    )
+    columns = ("time (UTC)", "who", "record", "change")
+    output.result(found, table(columns, rows) if found else "no change that you may see")
     return found

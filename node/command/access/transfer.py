@@ -226,9 +226,6 @@ def _short(value: Any) -> str:
         value = {"may": "write"} | {
             field: each for field, each in value.items() if field != "sha256"
         }
-    text = value if isinstance(value, str) else json.dumps(value)
-    return (
-        text
-        if len(text) <= VALUE_LENGTH_MAX or not isinstance(value, str)
-        else f"{text[:VALUE_LENGTH_MAX]}…"
-    )
+    if not isinstance(value, str):
+        return json.dumps(value)
+    return value if len(value) <= VALUE_LENGTH_MAX else f"{value[:VALUE_LENGTH_MAX]}…"

@@ -352,11 +352,10 @@ def _flawed(row: Checked) -> Line:
 def _line(
     at_ms: int | None, who: str, node: str, repository: str, version: int
 ) -> dict[str, object]:
-    at = (
-        ""
-        if at_ms is None
-        else datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
-    )
+    if at_ms is None:
+        at = ""
+    else:
+        at = datetime.fromtimestamp(at_ms / 1000, UTC).isoformat(timespec="milliseconds")
     return {
         "time": at,
         "who": who,

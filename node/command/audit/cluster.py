@@ -84,8 +84,7 @@ def selection(lists: Lists, renames: Mapping[str, str], name: str) -> Selection:
     def aliases(ids: set[str]) -> Iterator[str]:
         return (key for key, entry in lists.entries.items() if entry.leads_to in ids)
 
-    return (
-        Selection.of(lists, owner_names(renames, name.partition("/")[0]), name, aliases)
-        if name
-        else Selection()
-    )
+    if not name:
+        return Selection()
+    owners = owner_names(renames, name.partition("/")[0])
+    return Selection.of(lists, owners, name, aliases)

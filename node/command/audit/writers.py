@@ -74,11 +74,9 @@ class Text:
 
 def _account(account: Line) -> str:
     former = account.get("former_names")
-    return (
-        f"{account['account']} (formerly {', '.join(former)})"
-        if former
-        else str(account["account"])
-    )
+    if former:
+        return f"{account['account']} (formerly {', '.join(former)})"
+    return str(account["account"])
 
 
 def _age(token: Line) -> str:

@@ -48,9 +48,8 @@ def _backup_line(shown: ListedBackup) -> str:
 
 def _damage_line(file: str, damage: Damage) -> str:
     numbers = ", ".join(map(str, sorted(damage.backups)))
-    hurts = (
-        f"it affects {', '.join(sorted(damage.repositories))} in backup {numbers}"
-        if numbers
-        else "no backup is known to need it"
-    )
+    if numbers:
+        hurts = f"it affects {', '.join(sorted(damage.repositories))} in backup {numbers}"
+    else:
+        hurts = "no backup is known to need it"
     return f"{file} {damage.flaw}: {hurts}"

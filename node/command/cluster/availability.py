@@ -149,11 +149,11 @@ class Availability:
             waited_for = [each for each in self.stranded if each.id == ACCESS_REPOSITORY.key]
         else:
             waited_for = self.stranded if node in self.restoring else []
-        return (
-            f"too few voters of {some([each.reference for each in waited_for])} have their data"
-            if waited_for
-            else ""
-        )
+        if waited_for:
+            return (
+                f"too few voters of {some([each.reference for each in waited_for])} have their data"
+            )
+        return ""
 
 
 def some(names: list[str], shown: int = 3) -> str:

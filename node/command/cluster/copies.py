@@ -110,16 +110,13 @@ def _may_lack_copies(listed: ListedNodes, members: Members) -> bool:
 
 def _detail(count: int, complete: bool) -> str:
     if complete:
-        return (
-            f"a push has only 1 copy: {_ONE}"
-            if count == 1
-            else f"a push has 2 copies, and needs both: {_TWO}"
-        )
-    risk = (
-        "may survive fewer failures"
-        if count > ENOUGH
-        else "may be unavailable or lost if a machine fails"
-    )
+        if count == 1:
+            return f"a push has only 1 copy: {_ONE}"
+        return f"a push has 2 copies, and needs both: {_TWO}"
+    if count > ENOUGH:
+        risk = "may survive fewer failures"
+    else:
+        risk = "may be unavailable or lost if a machine fails"
     return (
         f"copies are still being made, so a push may have fewer than {count} copies: "
         f"its repository {risk}"

@@ -13,11 +13,10 @@ from node.command.output import Output
 
 
 def _urls(context: typer.Context, node: At) -> list[str]:
-    return (
-        [url_of(context, node)]
-        if node
-        else [each.url for each in cluster_of(context, partial=True).load().nodes]
-    )
+    if node:
+        return [url_of(context, node)]
+    cluster = cluster_of(context, partial=True).load()
+    return [each.url for each in cluster.nodes]
 
 
 def known_hosts(urls: Annotated[list[str], From(_urls)], output: Output) -> None:

@@ -50,11 +50,10 @@ def show(
     """Show the outcome of a transaction, its votes, its timing, and the node that settled it."""
     # Extract only the id, repository and base. The node in the URL may be gone, so never send a
     # token to that address.
-    txn, repo, base = (
-        address_parts(transaction, repo, base)
-        if "/transactions/" in transaction
-        else (transaction, repo, base)
-    )
+    if "/transactions/" in transaction:
+        txn, repo, base = address_parts(transaction, repo, base)
+    else:
+        txn = transaction
     try:
         check_txn_id(txn)
     except BadIdentifier as error:

@@ -123,12 +123,13 @@ def _corrected(state: UpgradeStatus) -> UpgradeStatus:
     level = max(member["supported_level"] or LOWEST for member in state["members"])
     if state["state"] != "finalized" or level <= state["supported_level"]:
         return state
-    members = [
-        member | {"obstacle": f"version {member['version']} does not support level {level}"}
-        if (member["supported_level"] or level) < level
-        else member
-        for member in state["members"]
-    ]
+    members = []
+    for member in state["members"]:
+        if (member["supported_level"] or level) < level:
+            obstacle = f"version {member['version']} does not support level {level}"
+            members.append(member | {"obstacle": obstacle})
+        else:
+            members.append(member)
     return state | {"state": "blocked", "supported_level": level, "members": members}
 
 
@@ -173,11 +174,10 @@ def summarize(reports: Iterable[Health | None]) -> Summary | None:
     level = max(node["level"] for node in nodes)
     versions = {node["version"] for node in nodes}
     mixed = len(versions) > 1
-    running = (
-        ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes)
-        if mixed
-        else f"version {min(versions)}"
-    )
+    if mixed:
+        running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes)
+    else:
+        running = f"version {min(versions)}"
     detail = f"{running}, cluster level {level}"
     needed = max(node.get("prepared_level", LOWEST) for node in nodes)
     outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)

@@ -128,11 +128,10 @@ def init_compose(project: Path, options: ComposeOptions, output: Output) -> dict
     for line in (*task.kept(), *task.notes):
         output.progress(line)
     named = dict.fromkeys(re.sub(f"(?<=/{watchers.FOLDER}/).*", "", name) for name in made)
-    output.progress(
-        f"made {', '.join(named)}"
-        if made
-        else f"nothing is missing ({FOLDER}/ and .env); nothing was changed"
-    )
+    if made:
+        output.progress(f"made {', '.join(named)}")
+    else:
+        output.progress(f"nothing is missing ({FOLDER}/ and .env); nothing was changed")
     output.progress("next: docker compose up -d   (or: docker-compose up -d)")
     if options.access != "open":
         output.progress(
@@ -407,12 +406,8 @@ class _Project:
             return
         uid = self._uid()
         for place in self._cluster.nodes:
-            for path in (
-                place.key,
-                place.config,
-                *(place.folder / file for file in shared_keys.FILES),
-                place.folder,
-            ):
+            shared = [place.folder / file for file in shared_keys.FILES]
+            for path in (place.key, place.config, *shared, place.folder):
                 os.chown(path, uid, 0, follow_symlinks=False)
 
     def _uid(self) -> int:

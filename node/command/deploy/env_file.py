@@ -169,8 +169,6 @@ def _expression(text: str, known: Mapping[str, str]) -> str:
     is_set = bool(value) if found["colon"] else found["name"] in known
     if found["operator"] == "?" and not is_set:
         raise ValueError(f"the required variable {found['name']} has no value")
-    return (
-        _interpolated(found["word"], known)
-        if found["operator"] == ("+" if is_set else "-")
-        else value
-    )
+    if found["operator"] == ("+" if is_set else "-"):
+        return _interpolated(found["word"], known)
+    return value

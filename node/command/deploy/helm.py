@@ -227,10 +227,8 @@ def _read(file: Path, keys: Path, release: str) -> Values:
         raise CommandError(
             f"{file} is missing or invalid: restore it with 'helm get values {release} -o json'"
         ) from error
-    for name in (
-        *shared_keys.FILES,
-        *(f"{release}-{pod}.pem" for pod in range(len(values.public_keys))),
-    ):
+    pod_keys = [f"{release}-{pod}.pem" for pod in range(len(values.public_keys))]
+    for name in (*shared_keys.FILES, *pod_keys):
         if not (keys / name).exists():
             raise CommandError(
                 f"{keys / name} is missing: restore it from the Secret {release}-keys"

@@ -85,11 +85,10 @@ def read_invitation(text: str) -> InvitationText:
     That may be the whole command that ``node add`` has printed."""
     if text == "-":
         asks = sys.stdin.isatty()
-        line = (
-            getpass.getpass("Invitation: ")
-            if asks
-            else read_first_line(sys.stdin.buffer, "standard input", 4096)
-        )
+        if asks:
+            line = getpass.getpass("Invitation: ")
+        else:
+            line = read_first_line(sys.stdin.buffer, "standard input", 4096)
         text = line.strip().rpartition(" ")[2]
     try:
         return InvitationText.parse(text)

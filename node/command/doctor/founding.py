@@ -86,11 +86,10 @@ def rescued(statuses: Statuses) -> list[Check]:
     found = []
     command = "gitquorum repo rescue --yes"
     for node, state in statuses.items():
-        count = (
-            len(unsaved(data_dir_of(node)))
-            if node.config.is_file()
-            else (state["health"] or {}).get("rescued")
-        )
+        if node.config.is_file():
+            count = len(unsaved(data_dir_of(node)))
+        else:
+            count = (state["health"] or {}).get("rescued") or 0
         if count:
             kept = counted(count, "repository", "repositories")
             detail = f"{node.id} has {kept} in {RESCUED}, with pushes that may exist only there"

@@ -65,11 +65,8 @@ def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
     Returns ``None`` on a timeout."""
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            return (
-                get(url, path_of(repository_name(name)), REQUEST_S, local=True)
-                .body_as(Repository)
-                .get("unfinished", "")
-            )
+            answer = get(url, path_of(repository_name(name)), REQUEST_S, local=True)
+            return answer.body_as(Repository).get("unfinished", "")
     return None
 
 

@@ -19,16 +19,10 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
     # Other checks report a node that does not answer, and older nodes lack the route.
     with suppress(NodeSilent, CommandError):
-        pages = (
-            list(
-                islice(
-                    get_pages(url, "/-/departures", "", LeftoverPage, "?cursor="),
-                    None if every else PAGES_MAX,
-                )
-            )
-            if url
-            else []
-        )
+        pages = []
+        if url:
+            all_pages = get_pages(url, "/-/departures", "", LeftoverPage, "?cursor=")
+            pages = list(islice(all_pages, None if every else PAGES_MAX))
         removed = [each for page in pages for each in page["removed"]]
         found = [_check(each) for each in removed[: None if every else NAMES_SHOWN]]
         if len(found) < len(removed) or (pages and pages[-1]["next"]):
@@ -69,14 +63,12 @@ def _check(left: Leftover) -> Check:
 
 def unfinished_renames(statuses: Statuses) -> list[Check]:
     url = next((node.url for node, state in statuses.items() if state["ready"]), "")
+    if not url:
+        return []
     found = list[Check]()
     # Other checks report a silent node, and older releases lack this route.
     with suppress(NodeSilent, CommandError):
-        for page in (
-            get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage)
-            if url
-            else ()
-        ):
+        for page in get_pages(url, "/-/renames?limit=1000", "renames cannot be listed", RenamePage):
             for each in page["renames"]:
                 detail = (
                     f"{each['former']} is now {each['name']}, "

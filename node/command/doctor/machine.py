@@ -94,10 +94,8 @@ def installed_unit(folder: Path) -> list[Check]:
             for setting in _service_settings(part.read_text("utf-8-sig", "replace"))
         ]
         files = [part.resolve() for part in parts]
-        exposed = next(
-            (path for file in files for path in (file, *file.parents) if _others_can_change(path)),
-            None,
-        )
+        with_parents = (path for file in files for path in (file, *file.parents))
+        exposed = next(filter(_others_can_change, with_parents), None)
     except OSError:
         return []
     command = [value for name, value in settings if name == "ExecStart"][-1:]
@@ -198,9 +196,9 @@ def _service_settings(unit: str) -> Iterator[tuple[str, str]]:
     """Yields the assignments in ``[Service]``.
     In systemd's syntax a comment is a whole line, and a backslash joins lines."""
     section = ""
-    for line in map(
-        str.strip, re.sub(r"(?m)^[ \t]*[#;].*\n?", "", unit).replace("\\\n", " ").split("\n")
-    ):
+    without_comments = re.sub(r"(?m)^[ \t]*[#;].*\n?", "", unit)
+    lines = without_comments.replace("\\\n", " ").split("\n")
+    for line in map(str.strip, lines):
         if line.startswith("["):
             section = line
         elif section == "[Service]":

@@ -68,14 +68,8 @@ def peers_connected(statuses: Statuses) -> list[Check]:
 def moved_back(home: Home, statuses: Statuses) -> list[Check]:
     """Finds peers that answer at their address in this machine's ``members`` setting, which the
     list of nodes overrides."""
-    own = next(
-        (
-            node
-            for node, state in statuses.items()
-            if node.folder == home.folder and state["serving"]
-        ),
-        None,
-    )
+    serving = (node for node, state in statuses.items() if state["serving"])
+    own = next((node for node in serving if node.folder == home.folder), None)
     if own is None or not own.config.is_file():
         return []
     configured = {each["id"]: each["url"].rstrip("/") for each in read_toml(own.config)["members"]}

@@ -117,19 +117,10 @@ def zones_known(listed: ListedNodes | None) -> list[Check]:
         f"no zone is set for {', '.join(each.node for each in steps)}, "
         "so a repository's copies may share a zone"
     )
-    return (
-        [
-            Check(
-                "zones",
-                "note",
-                detail,
-                "take each node's zone from Kubernetes",
-                elsewhere=tuple(steps),
-            )
-        ]
-        if steps
-        else []
-    )
+    if not steps:
+        return []
+    fix = "take each node's zone from Kubernetes"
+    return [Check("zones", "note", detail, fix, elsewhere=tuple(steps))]
 
 
 def _has(state: NodeStatus, symptom: Symptom) -> bool:

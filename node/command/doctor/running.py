@@ -36,11 +36,12 @@ def _down(node: ClusterNode) -> Check:
 def region_link(home: Home, cluster: Cluster) -> list[Check]:
     if not any(map(processes.running, cluster.nodes)) or link.is_up(home, cluster):
         return []
-    state, command = (
-        ("is cut", "link restore")
-        if processes.running(link.files_of(home))
-        else ("is not running", "up")
-    )
+    if processes.running(link.files_of(home)):
+        state = "is cut"
+        command = "link restore"
+    else:
+        state = "is not running"
+        command = "up"
     return [
         Check(
             "link",
@@ -76,11 +77,10 @@ def cluster_broker(home: Home, cluster: Cluster) -> list[Check]:
     if choice.kind == "direct" or brokers.broker_of(home, cluster).running():
         return [Check("broker in use", "ok", choice.title)]
     up = any(processes.running(node) for node in cluster.nodes)
-    fix = (
-        "gitquorum broker start"
-        if choice.kind != "url"
-        else "gitquorum down && gitquorum up --broker auto"
-    )
+    if choice.kind != "url":
+        fix = "gitquorum broker start"
+    else:
+        fix = "gitquorum down && gitquorum up --broker auto"
     return [
         Check(
             "broker in use",

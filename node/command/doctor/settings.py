@@ -64,11 +64,9 @@ def node_configuration(node: ClusterNode) -> Check:
 def _edit(node: ClusterNode) -> str:
     """A container's settings are read-only, and are changed outside it."""
     installation = node.installation
-    return (
-        installation.advice(installation.edit)
-        if installation.prefix
-        else f"${{EDITOR:-vi}} {node.config}"
-    )
+    if installation.prefix:
+        return installation.advice(installation.edit)
+    return f"${{EDITOR:-vi}} {node.config}"
 
 
 def _renew(node: ClusterNode) -> str:

@@ -85,14 +85,12 @@ def same_hooks(statuses: Statuses) -> list[Check]:
 
 def hooks_run(statuses: Statuses) -> list[Check]:
     """Reports the hooks that send nothing until a person acts."""
-    url = next(
-        (
-            node.url
-            for node, state in statuses.items()
-            if state["ready"] and (state["health"] or {}).get("hook_key")
-        ),
-        "",
-    )
+    url = ""
+    for node, state in statuses.items():
+        if state["ready"] and (state["health"] or {}).get("hook_key"):
+            url = node.url
+            break
+
     failing = []
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
         failing = [each for each in listed(url) if each["problem"]] if url else []

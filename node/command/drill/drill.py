@@ -80,11 +80,8 @@ class Plan:
     @classmethod
     def of(cls, rounds: int | None, only: str | None, hold_s: float, limits: DrillLimits) -> "Plan":
         """Raises ``CommandError`` (USAGE)."""
-        kinds = (
-            tuple(dict.fromkeys(word.strip() for word in only.split(",") if word.strip()))
-            if only is not None
-            else ()
-        )
+        words = (word.strip() for word in (only or "").split(","))
+        kinds = tuple(dict.fromkeys(word for word in words if word))
         unknown = [kind for kind in kinds if kind not in KINDS]
         if unknown:
             raise CommandError(f"--only takes {', '.join(KINDS)}, not {unknown[0]!r}", Exit.USAGE)
@@ -274,11 +271,10 @@ def _check_well(targets: Sequence[Target], timeout_s: float) -> None:
         problem for target in targets if (problem := _unhealthy(target, len(targets)))
     ]:
         if time.monotonic() >= give_up_at:
-            word = (
-                "the cluster is not healthy"
-                if not timeout_s
-                else f"the cluster is not healthy {timeout_s:.0f} s after a round"
-            )
+            if not timeout_s:
+                word = "the cluster is not healthy"
+            else:
+                word = f"the cluster is not healthy {timeout_s:.0f} s after a round"
             raise CommandError(
                 f"{word}: {'; '.join(problems)}; see: gitquorum status", Exit.UNAVAILABLE
             )
@@ -299,11 +295,9 @@ def _unhealthy(target: Target, nodes: int) -> str:
     if health.get("problem"):
         return f"{target.id}: {health['problem']}"
     others = len(health.get("peers", []))
-    return (
-        ""
-        if others + 1 == nodes
-        else f"{target.id} has {others} peers, and {nodes} nodes were named"
-    )
+    if others + 1 == nodes:
+        return ""
+    return f"{target.id} has {others} peers, and {nodes} nodes were named"
 
 
 def _possible(

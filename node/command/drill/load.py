@@ -43,11 +43,10 @@ class Lane(threading.Thread):
         try:
             while not self._ended.is_set():
                 done = self.once()
-                self._ended.wait(
-                    self._pause_s
-                    if done.fate is Fate.ACKNOWLEDGED
-                    else max(self._pause_s, RETRY_PAUSE_S)
-                )
+                pause_s = self._pause_s
+                if done.fate is not Fate.ACKNOWLEDGED:
+                    pause_s = max(pause_s, RETRY_PAUSE_S)
+                self._ended.wait(pause_s)
         finally:
             for client in self._clients:
                 client.close()

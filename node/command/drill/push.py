@@ -121,11 +121,9 @@ class Client:
             ) as answer:
                 body = answer.read(ANSWER_BYTES_MAX)
         except NodeSilent as error:
-            return (
-                (Fate.UNKNOWN, f"no answer: {error.__cause__}")
-                if error.sent
-                else (Fate.UNREACHABLE, str(error.__cause__))
-            )
+            if error.sent:
+                return Fate.UNKNOWN, f"no answer: {error.__cause__}"
+            return Fate.UNREACHABLE, str(error.__cause__)
         if answer.status != 200:
             # A node returns an error status only if it has submitted nothing. It reports an unknown
             # outcome with status 200.

@@ -115,18 +115,17 @@ def dataloss(home: WholeCluster, output: Output) -> None:
             del names[name]
     _add_refs(nodes, sources, names)
     known = [source for source in sources if source.how != "nothing" and not source.forgot]
-    rows = (
-        _repository(name, sources)
-        | {
-            "repo_id": listed[name].name.lower() if name in listed else name,
-            "id": name,
-            "reference": reference(name, listed[name].name.lower(), listed[name].state)
-            if name in listed
-            else name,
-            "certain": _certain(name, sources, known),
-        }
-        for name in names
-    )
+
+    def row_of(name: str) -> dict[str, Any]:
+        row = _repository(name, sources) | {"id": name, "reference": name}
+        if name in listed:
+            entry = listed[name]
+            row["repo_id"] = entry.name.lower()
+            row["reference"] = reference(name, entry.name.lower(), entry.state)
+        row["certain"] = _certain(name, sources, known)
+        return row
+
+    rows = map(row_of, names)
     repositories = DiskMap(dict[str, Any], ((row["id"], row) for row in rows)).values()
     # If no repository list is available, the unreadable nodes may store repositories that no other
     # node knows.
@@ -249,14 +248,8 @@ def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, 
         source.id: source.holds[ACCESS_REPOSITORY.key] for source in sources if source.id in lists
     }
     kept = _kept(ACCESS_REPOSITORY.key, sources)
-    stays = next(
-        (
-            lists[s.id]
-            for s in sources
-            if s.how == "answers" and s.id in lists and held[s.id] == kept
-        ),
-        {},
-    )
+    answering = (source.id for source in sources if source.how == "answers" and source.id in lists)
+    stays = next((lists[node] for node in answering if held[node] == kept), {})
     reported = {ref for there in held.values() for ref, _ in there.accepted}
     for refs in (lists[node] for node, there in held.items() if _is_beyond(there, kept)):
         reported.update(
@@ -322,11 +315,10 @@ def _load(db: sqlite3.Connection, repository: RepoId, node: ClusterNode) -> Load
 
     def refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
         rows = StoredList(db, lambda _: None)
-        stored = (
-            rows.refs(db, row, rows.now, lambda _: None)
-            if repository == ACCESS_REPOSITORY.key
-            else None
-        )
+        if repository == ACCESS_REPOSITORY.key:
+            stored = rows.refs(db, row, rows.now, lambda _: None)
+        else:
+            stored = None
         return read_refs(db, row) if stored is None else stored
 
     return load(db, repository, VoterSet.of([NodeId(node.id)]), refs)
@@ -342,11 +334,10 @@ def _read(node: ClusterNode) -> tuple[MutableMapping[str, Holding], str]:
     holds: DiskMap[str, Holding] = DiskMap(Holding)
     with copied(node.data) as db:
         record = read_member_record(db)
-        forgot = (
-            ""
-            if record.state is MemberState.MEMBER
-            else f"it has lost its earlier data: {record.reason or 'it is new'}"
-        )
+        if record.state is MemberState.MEMBER:
+            forgot = ""
+        else:
+            forgot = f"it has lost its earlier data: {record.reason or 'it is new'}"
         left = unrestored.count(db)
         if left:
             forgot = forgot or f"it has not restored {left:,} of its repositories"

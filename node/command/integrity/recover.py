@@ -73,11 +73,10 @@ def recover(
     report = recovered(
         urls[source] if source else url, name, output, accept_loss=accept_loss, by_id=by_id
     )
-    cause = (
-        f"no answer from {', '.join(report['lost_voters'])}"
-        if report["lost_voters"]
-        else "part of its history is lost"
-    )
+    if report["lost_voters"]:
+        cause = f"no answer from {', '.join(report['lost_voters'])}"
+    else:
+        cause = "part of its history is lost"
     lines = [f"{report['reference']}: {cause}", *consequences(report, source)]
     lines.append(
         "done" if report["state"] == "done" else "nothing was changed; to do it, add --accept-loss"

@@ -55,11 +55,10 @@ def recover_all(
     members = {each["node_id"]: each for each in nodes.survey(url)["nodes"]}
     answering = dict(zip(members, at_once(_answers, list(members.values())), strict=True))
     alive = {name: each["url"] for name, each in members.items() if answering[name]}
-    survivors = (
-        [members[name] for name in alive]
-        if source is None
-        else _region(url, source, members, alive)
-    )
+    if source is None:
+        survivors = [members[name] for name in alive]
+    else:
+        survivors = _region(url, source, members, alive)
     if copies(url, name=ACCESS_REPOSITORY.key) is None:
         raise CommandError(WITHOUT_LIST)
     cut_off = {name for name in alive if not members[name]["reachable"]}
@@ -263,12 +262,12 @@ def _save(
         f"large files of {_reference(best[key])} were not copied in time; push them again"
         for key in sorted(run.incomplete)
     ]
-    return {
-        key: Best(each.node, replace(each.copy, position=made.repositories[key].position))
-        if key in made.repositories
-        else each
-        for key, each in best.items()
-    }, problems
+    updated = dict(best)
+    for key, held in best.items():
+        if key in made.repositories:
+            position = made.repositories[key].position
+            updated[key] = Best(held.node, replace(held.copy, position=position))
+    return updated, problems
 
 
 def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:

@@ -57,11 +57,10 @@ def rejoin(
             "--from node-1,… or --from none",
             Exit.USAGE,
         )
-    chosen = (
-        []
-        if sources == "none"
-        else [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]
-    )
+    if sources == "none":
+        chosen = []
+    else:
+        chosen = [cluster.node(each.strip()).id for each in sources.split(",") if each.strip()]
     wanted = {"sources": chosen, "accept_loss": accept_loss, "dry_run": not yes}
     answer = request(node.url, "POST", "/rejoin", body=wanted)
     if answer.status == 409:

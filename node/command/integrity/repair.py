@@ -63,11 +63,10 @@ def repair(
     report = request(node.url, "POST", path, timeout_s=TIMEOUT_S).require(
         f"{name} on {node.id}", Repaired
     )
-    words = (
-        "; ".join(report["actions"])
-        if report["found"]
-        else _untouched(get(node.url, path, TIMEOUT_S))
-    )
+    if report["found"]:
+        words = "; ".join(report["actions"])
+    else:
+        words = _untouched(get(node.url, path, TIMEOUT_S))
     output.result({**report, "node": node.id, "done": True}, f"{name} on {node.id}: {words}")
     if report["problem"]:
         raise CommandError(f"{name} on {node.id} is not repaired: {report['problem']}", Exit.FAILED)
@@ -81,11 +80,9 @@ def _holders(node: ClusterNode, name: str) -> list[str]:
         with suppress(CommandError):  # the argument may be a repository ID rather than a name
             return _holders_of_id(node.url, name)
         raise refuse(known, f"{name} on {node.id}")
-    return (
-        [each["node_id"] for each in known.body_as(Replicas).get("replicas", ())]
-        if known.ok
-        else []
-    )
+    if known.ok:
+        return [each["node_id"] for each in known.body_as(Replicas).get("replicas", ())]
+    return []
 
 
 def _holders_of_id(url: str, repository: str) -> list[str]:

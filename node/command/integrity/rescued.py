@@ -88,14 +88,10 @@ def rescue(
             (folder / SAVED).touch()
             fsync(folder)
         found.append({"folder": str(folder), "refs": lacking, "repo_id": name})
-        lines.append(
-            f"{folder}: "
-            + (
-                f"{some(lacking)} {'are in' if yes else 'go to'} {name}"
-                if name
-                else "nothing is missing"
-            )
-        )
+        if name:
+            lines.append(f"{folder}: {some(lacking)} {'are in' if yes else 'go to'} {name}")
+        else:
+            lines.append(f"{folder}: nothing is missing")
     if folders and not yes:
         lines.append("nothing was changed; to do it, add --yes")
     output.result(

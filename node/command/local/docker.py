@@ -104,11 +104,10 @@ class Container:
                 _docker("inspect", "--format", "{{.State.Running}}", self.name).strip() != "true"
             )
             if ended or time.monotonic() > give_up_at:
-                what = (
-                    "exited during startup"
-                    if ended
-                    else f"does not answer after {START_TIMEOUT_S} s"
-                )
+                if ended:
+                    what = "exited during startup"
+                else:
+                    what = f"does not answer after {START_TIMEOUT_S} s"
                 said = (
                     " ".join(_docker("logs", "--tail", "5", self.name).split())
                     or "its log is empty"

@@ -92,10 +92,9 @@ def start_broker(home: Home, output: Output) -> None:
 def _own_broker(home: Home, cluster: Cluster) -> brokers.ClusterBroker:
     broker = brokers.broker_of(home, cluster)
     if not broker.ours:
-        why = (
-            "uses an external broker"
-            if cluster.broker.kind == "url"
-            else "has no broker (direct transport)"
-        )
+        if cluster.broker.kind == "url":
+            why = "uses an external broker"
+        else:
+            why = "has no broker (direct transport)"
         raise CommandError(f"this cluster {why}; nothing to kill or start", Exit.USAGE)
     return broker

@@ -136,11 +136,8 @@ def admit(home: Home, cluster: Cluster, new: list[ClusterNode], url: str, output
     if unlisted and cluster.regions:
         nodes.set_placement(url, {"home": cluster.regions[0]})
     for done, node in enumerate(unlisted):
-        keys = next(
-            each["public_keys"]
-            for each in read_toml(node.config)["members"]
-            if each["id"] == node.id
-        )
+        configured = read_toml(node.config)["members"]
+        keys = next(each["public_keys"] for each in configured if each["id"] == node.id)
         body = {"node_id": node.id, "url": node.url, "public_key": keys[0]}
         # Nodes in the first region learn other regions' addresses only from the node list.
         if node.region:

@@ -191,11 +191,10 @@ def set_transport(path: Path, amqp_url: str | None) -> None:
     Keeps all other lines."""
     read_toml(path)  # checks the syntax; an error names the file
     lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
-    wanted = (
-        ['transport = "direct"']
-        if amqp_url is None
-        else ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
-    )
+    if amqp_url is None:
+        wanted = ['transport = "direct"']
+    else:
+        wanted = ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
     at = next(
         (number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None
     )

@@ -173,8 +173,6 @@ def readable(line: Line) -> str:
 
 
 def _value(value: object) -> str:
-    return (
-        value
-        if isinstance(value, str) and " " not in value
-        else json.dumps(value, ensure_ascii=False)
-    )
+    if isinstance(value, str) and " " not in value:
+        return value
+    return json.dumps(value, ensure_ascii=False)

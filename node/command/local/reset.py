@@ -44,11 +44,10 @@ def reset(
     is_service = isinstance(home, MachineNode)
     with as_owner_of(home.folder) if is_service else nullcontext():
         nodes = _checked(home, names, join, found=found)
-        kept = (
-            _request(home, nodes, found, join)
-            if yes
-            else {node.id: data_dir_of(node) / FORMER for node in nodes}
-        )
+        if yes:
+            kept = _request(home, nodes, found, join)
+        else:
+            kept = {node.id: data_dir_of(node) / FORMER for node in nodes}
     if not yes:
         told = "nothing was changed; to do it, add --yes"
     elif home.exists:

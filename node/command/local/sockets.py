@@ -67,9 +67,8 @@ def who_holds(port: int) -> str:
     try:
         # Keep the description on one line, because the arguments may contain newlines and escape
         # sequences.
-        words = "".join(
-            each if each.isprintable() else " " for each in " ".join(process.cmdline())
-        ).split()
+        line = " ".join(process.cmdline())
+        words = "".join(each if each.isprintable() else " " for each in line).split()
         command = " ".join(words)[:120] or process.name()
     except psutil.Error:
         command = "?"

@@ -42,19 +42,16 @@ def init_observability(
     folder.copy({"dashboard.json": "dashboard.json"})
     folder.add_alertmanager(ALERTMANAGER, receiver)
     made = [path.name for path in folder.made]
+    if made:
+        output.progress(f"made {', '.join(made)} in {home.folder}")
+    else:
+        output.progress("nothing is missing; nothing was changed")
+    for note in folder.notes:
+        output.progress(note)
     output.progress(
-        f"made {', '.join(made)} in {home.folder}"
-        if made
-        else "nothing is missing; nothing was changed"
+        "next: start Prometheus and Alertmanager with these files. "
+        "docs/run/monitoring.md has the commands"
     )
-    for line in (
-        *folder.notes,
-        (
-            "next: start Prometheus and Alertmanager with these files. "
-            "docs/run/monitoring.md has the commands"
-        ),
-    ):
-        output.progress(line)
     return {"made": made}
 
 

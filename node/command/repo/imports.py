@@ -112,11 +112,10 @@ def import_(
             Exit.USAGE,
         )
     if not all_ and (name is None or jobs is not None):
-        problem = (
-            "--jobs needs --all"
-            if name
-            else "name the new repository as OWNER/REPO, or add --all for an owner's URL"
-        )
+        if name:
+            problem = "--jobs needs --all"
+        else:
+            problem = "name the new repository as OWNER/REPO, or add --all for an owner's URL"
         raise CommandError(problem, Exit.USAGE)
     if exclude and not all_:
         raise CommandError("--exclude needs --all", Exit.USAGE)

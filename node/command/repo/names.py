@@ -259,11 +259,9 @@ def _trash_row(each: Trashed) -> tuple[str, ...]:
 
 
 def _policy(days: int) -> str:
-    return (
-        f"deleted repositories are kept for {counted(days, 'day')}"
-        if days
-        else "deletion is permanent"
-    )
+    if days:
+        return f"deleted repositories are kept for {counted(days, 'day')}"
+    return "deletion is permanent"
 
 
 def _minute(time: str) -> str:

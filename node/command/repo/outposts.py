@@ -63,11 +63,10 @@ def configure(
     )
     if found is None:
         raise CommandError(f"{name}@{region} was removed while this command was running")
-    when = (
-        "all pushes of its region"
-        if found["writes"] == "always"
-        else "pushes while its region is cut off"
-    )
+    if found["writes"] == "always":
+        when = "all pushes of its region"
+    else:
+        when = "pushes while its region is cut off"
     lines = [f"{name}@{region} accepts {when}; conflicts: {found['policy']}"]
     if found["state"] == "starting":
         lines.append(

@@ -116,11 +116,10 @@ def sweep(
         f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
     )
     kept = "only what branches and tags reach now" if now else lately
-    slow = (
-        f"; nodes pack and check all of its {size_text(size)}, which takes minutes"
-        if size >= LARGE_BYTES
-        else ""
-    )
+    if size >= LARGE_BYTES:
+        slow = f"; nodes pack and check all of its {size_text(size)}, which takes minutes"
+    else:
+        slow = ""
 
     def progress(done_bytes: int) -> None:
         output.progress(f"{name}: {size_text(done_bytes)} of {size_text(size)} swept")
@@ -156,11 +155,10 @@ def _statement(
     state: SweepState, name: str, preview: SweepPreview | None, *, now: bool, orphans: bool
 ) -> Iterator[str]:
     yield f"This permanently deletes from {name}:"
-    objects = (
-        "the Git objects that are unreachable now"
-        if now
-        else "the Git objects that have been unreachable for sweep_days"
-    )
+    if now:
+        objects = "the Git objects that are unreachable now"
+    else:
+        objects = "the Git objects that have been unreachable for sweep_days"
     yield f"  {objects} (about {size_text(preview['objects_size'])})" if preview else f"  {objects}"
     if preview:
         yield from _files(preview["large_files"], _UNREACHABLE)

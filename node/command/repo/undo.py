@@ -72,10 +72,8 @@ def restore_ref(
     latest = _latest(url, name, ref)
     ref = latest["ref"]
     check_with = f"gitquorum repo reflog {name} {quote(latest['ref'])}"
-    entry = next(
-        (each for each in _entries(url, name, ref, before or latest["version"]) if each["old"]),
-        None,
-    )
+    entries = _entries(url, name, ref, before or latest["version"])
+    entry = next((each for each in entries if each["old"]), None)
     if entry is None or entry["old"] is None or before not in (None, entry["version"]):
         when = f"in version {before}" if before else "since it was created"
         raise CommandError(

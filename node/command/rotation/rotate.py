@@ -133,11 +133,10 @@ class Rotation:
         """Gives every node the new key in addition to the old key.
         Resumes a rotation that is already in progress."""
         progress = self._checked()
-        keys = (
-            progress.keys
-            if progress.rotating
-            else (*progress.keys, new_key(self._kind, progress.keys))
-        )
+        if progress.rotating:
+            keys = progress.keys
+        else:
+            keys = (*progress.keys, new_key(self._kind, progress.keys))
         nodes = progress.lacking if progress.rotating else list(progress.holdings)
         done = f"the new {self._title} ({keys[-1].fingerprint}) is valid beside the old one"
         self._apply(keys, nodes, done, again=self._command)

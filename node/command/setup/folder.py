@@ -169,11 +169,10 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
     """Writes all files of a new node.
     The key of an interrupted join is kept, because the cluster may already know it."""
     record = _new_record(plan)
-    kept = (
-        {RECORD, "key.pem"}
-        if isinstance(plan, Joining) and _read_record(folder) == record
-        else {RECORD}
-    )
+    if isinstance(plan, Joining) and _read_record(folder) == record:
+        kept = {RECORD, "key.pem"}
+    else:
+        kept = {RECORD}
     for name in _contents(folder):
         if name not in kept and name.removesuffix(".new") in _WRITTEN:
             (folder / name).unlink()

@@ -174,12 +174,11 @@ def _checked(source: Path, own_host: str) -> datetime:
 
 
 def _covers(file: Path | None, host: str) -> bool:
+    if not file:
+        return False
     try:
-        names = (
-            {str(each.value).lower() for each in names_in(read_certificates(file)[0])}
-            if file
-            else set()
-        )
+        certificate = read_certificates(file)[0]
+        names = {str(each.value).lower() for each in names_in(certificate)}
     except (ValueError, x509.ExtensionNotFound):
         return False
     return not names.isdisjoint((canonical_host(host), f"*.{host.partition('.')[2]}"))

@@ -111,20 +111,19 @@ class Founding:
     @property
     def arguments(self) -> dict[str, str]:
         """The values that a later run must repeat. They contain no secret."""
-        return {
+        broker_ca = f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}" if self.broker_ca else ""
+        arguments = {
             "--url": self.url,
             "--admin": self.admin,
             "--cluster": self.cluster,
             "--ssh-port": str(self.ssh_port or ""),
             "--broker": ",".join(_with_password(each, None) for each in split(self.broker) if each),
-            "--broker-ca": f"sha256:{sha256(self.broker_ca).hexdigest()[:16]}"
-            if self.broker_ca
-            else "",
-        } | (
-            {"--restore": str(self.backup), "--number": str(self.number or "")}
-            if self.backup
-            else {}
-        )
+            "--broker-ca": broker_ca,
+        }
+        if self.backup:
+            arguments["--restore"] = str(self.backup)
+            arguments["--number"] = str(self.number or "")
+        return arguments
 
 
 @dataclass(frozen=True, slots=True)
@@ -286,6 +285,5 @@ def with_broker_password(broker: str) -> str:
 def _with_password(url: str, password: str | None) -> str:
     parts = urlsplit(url)
     secret = "" if password is None else f":{quote(password, safe='', errors='surrogateescape')}"
-    return parts._replace(
-        netloc=f"{parts.username}{secret}@{parts.netloc.rpartition('@')[2]}"
-    ).geturl()
+    address = parts.netloc.rpartition("@")[2]
+    return parts._replace(netloc=f"{parts.username}{secret}@{address}").geturl()

@@ -221,12 +221,8 @@ def unit_of(process: psutil.Process) -> str:
     """Returns the service whose main process is this one or its parent. systemd would start such a
     process again."""
     with suppress(OSError, psutil.Error):
-        unit = (
-            Path(f"/proc/{process.pid}/cgroup")
-            .read_text(errors="replace")
-            .strip()
-            .rpartition("/")[2]
-        )
+        cgroup = Path(f"/proc/{process.pid}/cgroup").read_text(errors="replace")
+        unit = cgroup.strip().rpartition("/")[2]
         main = unit.endswith(".service") and ask(
             "systemctl", "show", "--property=MainPID", "--value", "--", unit
         )

@@ -45,6 +45,14 @@ def summarize(
     admin = record.arguments.get("--admin") or _first_admin(node.url)
     fingerprint = _fingerprint(node)
     ssh = get(node.url, "/-/ssh").body_as(Ssh).get("url")
+    login = ["gitquorum", "login", *urls]
+    if fingerprint:
+        login += ["--ca-fingerprint", fingerprint]
+
+    token = None
+    if record.arguments.get("--admin") and not record.finished:
+        token = _make_admin(node.url, admin)
+
     result = {
         "node_id": node.id,
         "url": node.url,
@@ -53,21 +61,12 @@ def summarize(
         "copies_warning": copies and str(copies),
         "admin": admin,
         "ca_fingerprint": fingerprint,
-        "login": shlex.join(
-            (
-                "gitquorum",
-                "login",
-                *urls,
-                *(("--ca-fingerprint", fingerprint) if fingerprint else ()),
-            )
-        ),
+        "login": shlex.join(login),
         "clone_url": f"{node.url}/{admin}/{EXAMPLE}.git",
         "ssh_url": f"{ssh}/{admin}/{EXAMPLE}.git" if ssh else None,
         "notes": notes,
         "invitations": invited,
-        "token": _make_admin(node.url, admin)
-        if record.arguments.get("--admin") and not record.finished
-        else None,
+        "token": token,
     }
     output.result(result, _text(result) + _joins(invited, force=(node.folder / FORMER).exists()))
     for note in notes:
@@ -87,10 +86,10 @@ def _make_admin(url: str, name: str) -> str:
 
 def _first_admin(url: str) -> str:
     records = get(url, "/access?limit=100").body_as(AccessPage).get("records", {})
-    return next(
-        (name for name, each in records.items() if each.get("admin") and not each.get("disabled")),
-        "OWNER",
-    )
+    for name, each in records.items():
+        if each.get("admin") and not each.get("disabled"):
+            return name
+    return "OWNER"
 
 
 def _fingerprint(node: ClusterNode) -> str | None:

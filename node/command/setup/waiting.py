@@ -151,11 +151,9 @@ def _why_joining(url: str, name: str) -> str:
     listed = next((each for each in survey(url)["nodes"] if each["node_id"] == name), None)
     if listed is None:
         return f"{name} is not in the list of nodes; if its join was canceled, invite it again"
-    return (
-        f"{name} is joining: {listed['problem'] or 'it is about to become active'}"
-        if listed["state"] == "joining"
-        else ""
-    )
+    if listed["state"] == "joining":
+        return f"{name} is joining: {listed['problem'] or 'it is about to become active'}"
+    return ""
 
 
 def _moves(node: ClusterNode) -> str:
@@ -164,8 +162,6 @@ def _moves(node: ClusterNode) -> str:
 
 def _why_no_broker(node: ClusterNode) -> str:
     broker = get(node.url, "/health").body_as(Health).get("broker")
-    return (
-        f"{node.id} cannot use RabbitMQ: {broker['detail']}"
-        if broker and broker["state"] == "down"
-        else ""
-    )
+    if broker and broker["state"] == "down":
+        return f"{node.id} cannot use RabbitMQ: {broker['detail']}"
+    return ""
