@@ -59,8 +59,7 @@ class Deferred:
             self._waiting.transactions[record.txn] = record
 
     def synced(self, repository: RepoId) -> int:
-        """Returns the highest synced version that is queued for the repository, or 0 if none is
-        queued."""
+        """Returns the highest synced version that is queued for the repository, or else 0."""
         with self._lock:
             return max(
                 self._writing.synced.get(repository, 0), self._waiting.synced.get(repository, 0)
@@ -73,7 +72,8 @@ class Deferred:
     def drain(self) -> Notes:
         """Returns all waiting notes for writing. They stay visible until ``written`` is called."""
         with self._lock:
-            self._writing, self._waiting = self._waiting, Notes()
+            self._writing = self._waiting
+            self._waiting = Notes()
             return self._writing
 
     def written(self) -> None:
@@ -85,7 +85,10 @@ class Deferred:
         """Requeues the drained notes after a failed write.
         Notes that were added in the meantime take precedence."""
         with self._lock:
-            newer, self._waiting, self._writing = self._waiting, self._writing, Notes()
+            newer = self._waiting
+            self._waiting = self._writing
+            self._writing = Notes()
+
             for repository, version in newer.synced.items():
                 _raise_to(self._waiting.synced, repository, version)
             for key, certificate in newer.certificates.items():

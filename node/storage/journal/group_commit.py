@@ -57,15 +57,15 @@ WAITING_BYTES_MAX = 256 * 1024**2
 LINGER_S = 1.5
 """How long a low-priority write (a note, a commit or bookkeeping) waits to join a transaction
 before it gets its own."""
-LINGER_SYNCS, LINGER_S_MAX = 10, 3.0
-"""On a slow disk, it waits as long as this many syncs, up to a limit.
-So a vote seldom has to wait for its sync."""
+LINGER_SYNCS = 10
+"""On a slow disk, it waits as long as this many syncs, so a vote seldom waits for its sync."""
+LINGER_S_MAX = 3.0
+"""The limit on that longer wait."""
 RETRY_S = 1.0
 """After a failed transaction, low-priority writes wait at least this long."""
 ALONE_S_MAX = 900.0
 PROGRESS_OPS = 20_000
-"""An ``alone`` job checks whether it should stop each time SQLite has run this many VM
-instructions."""
+"""An ``alone`` job checks whether it should stop after this many SQLite VM instructions."""
 NEWEST_WEIGHT = 0.5
 """The weight of the newest sync in the smoothed sync time."""
 
@@ -115,6 +115,7 @@ class GroupCommit:
         self._busy_since: float | None = None
         self.failure: str | None = None
         self.gone = ""
+
         self._connection = connection
         self._deferred = deferred
         self._keep = keep
@@ -126,13 +127,15 @@ class GroupCommit:
         self._waiting_bytes_max = waiting_bytes_max
         self._linger_s = linger_s
         self._patience_s = linger_s
+
         self._lock = Lock()
         self._wake: SimpleQueue[None] = SimpleQueue()
         """Holds one item while ``_due`` is true."""
         self._due = False
         self._writes: deque[_Write] = deque()
         self._waiting_bytes = 0
-        self._closing = self._closed = False
+        self._closing = False
+        self._closed = False
         self._thread = Thread(target=self._serve, name="journal-writer", daemon=True)
         self._thread.start()
 
@@ -149,8 +152,7 @@ class GroupCommit:
 
     @property
     def write_delay_s(self) -> float:
-        """The smoothed time of recent syncs, or the age of the running transaction if that is
-        longer."""
+        """The greater of the smoothed sync time and the age of the running transaction."""
         return max(self._smoothed_sync_s, self.busy_s)
 
     def submit(
@@ -162,22 +164,17 @@ class GroupCommit:
         Raises:
             DiskRefused: the queue is full, or the journal has failed before; nothing was written.
         """
-        return self._queue(
-            _Write(
-                work,
-                0 if later else size_bytes,
-                asyncio.Future(),
-                alone=False,
-                later=later,
-                urgent=not later,
-            )
+        if later:
+            size_bytes = 0
+        write = _Write(
+            work, size_bytes, asyncio.Future(), alone=False, later=later, urgent=not later
         )
+        return self._queue(write)
 
     def submit_unhurried(self, work: Work[T]) -> "asyncio.Future[T]":
         """Like ``submit``, but for bookkeeping that can wait to share the sync of another write."""
-        return self._queue(
-            _Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False)
-        )
+        write = _Write(work, 0, asyncio.Future(), alone=False, later=False, urgent=False)
+        return self._queue(write)
 
     def alone(self, work: Work[T]) -> "asyncio.Future[T]":
         """Like ``submit``, but ``work`` runs outside any transaction and may begin its own.
@@ -188,10 +185,9 @@ class GroupCommit:
         with self._lock:
             self.check_open()
             if not write.later:
-                if (
-                    len(self._writes) >= self._waiting_max
-                    or self._waiting_bytes + write.size_bytes > self._waiting_bytes_max
-                ):
+                too_many = len(self._writes) >= self._waiting_max
+                too_large = self._waiting_bytes + write.size_bytes > self._waiting_bytes_max
+                if too_many or too_large:
                     most = f"at most {self._waiting_max}, with {self._waiting_bytes_max} bytes"
                     raise DiskRefused(
                         f"journal overloaded: too many writes are queued ({most}); try again later"
@@ -210,9 +206,8 @@ class GroupCommit:
 
     def fail(self, reason: str) -> None:
         """Refuses all further writes, including those that are already queued."""
-        self.failure = (
-            self.failure or f"no more writes are accepted until the node is restarted: {reason}"
-        )
+        if not self.failure:
+            self.failure = f"no more writes are accepted until the node is restarted: {reason}"
 
     def lose(self, reason: str) -> None:
         """Like ``fail``, but for permanent loss: the written data can never be read again."""
@@ -225,7 +220,10 @@ class GroupCommit:
             self._closing = True
             self._hurry()
         self._thread.join()
-        if not (self.gone or self._closed) and (reason := self._moved()):
+        if self.gone or self._closed:
+            return
+        reason = self._moved()
+        if reason:
             self.lose(reason)
 
     def write_last(self) -> None:
@@ -267,21 +265,25 @@ class GroupCommit:
         Returns the next queued writes, or a single ``alone`` job."""
         while True:
             try:
-                self._wake.get(not self._closing, self._patience_s)
+                self._wake.get(block=not self._closing, timeout=self._patience_s)
                 woken = True
             except Empty:
                 woken = False
             if woken or self._writes or self._closing or self._deferred:
                 break
-        self._patience_s = max(
-            self._linger_s, min(LINGER_SYNCS * self._smoothed_sync_s, LINGER_S_MAX)
-        )
+        slow_disk_s = min(LINGER_SYNCS * self._smoothed_sync_s, LINGER_S_MAX)
+        self._patience_s = max(self._linger_s, slow_disk_s)
+
         writes: list[_Write] = []
         with self._lock:
-            self._due = self._due and not woken
-            while self._writes and not (writes and (writes[-1].alone or self._writes[0].alone)):
-                writes.append(self._writes.popleft())
-                self._waiting_bytes -= writes[-1].size_bytes
+            if woken:
+                self._due = False
+            while self._writes:
+                if writes and (writes[-1].alone or self._writes[0].alone):
+                    break
+                write = self._writes.popleft()
+                writes.append(write)
+                self._waiting_bytes -= write.size_bytes
             if self._writes:
                 self._hurry()
         return writes
@@ -296,6 +298,7 @@ class GroupCommit:
         if writes and writes[0].alone:
             self._alone(writes[0])
             return
+
         notes = self._deferred.drain()
         if not writes and not notes:
             return
@@ -308,7 +311,8 @@ class GroupCommit:
         else:
             self._deferred.written()
             self._notify(results)
-            self._tidy(idle=not (self._due or any(write.urgent for write in writes)))
+            busy = self._due or any(write.urgent for write in writes)
+            self._tidy(idle=not busy)
 
     def _alone(self, write: _Write) -> None:
         # Do not start: the job would durably record its start, and then be interrupted at once.
@@ -353,9 +357,7 @@ class GroupCommit:
         try:
             results: list[Result] = [(write, write.work(connection), None) for write in writes]
         except Exception as error:
-            if isinstance(error, sqlite3.Error) and (
-                is_systemic(error) or not connection.in_transaction
-            ):
+            if isinstance(error, sqlite3.Error) and self._ends_transaction(error):
                 raise
             connection.execute("ROLLBACK")
             changes = connection.total_changes
@@ -363,6 +365,7 @@ class GroupCommit:
             results = [self._perform(write) for write in writes]
         if notes:
             self._keep(connection, notes)
+
         began_at = time.monotonic()
         connection.execute("COMMIT")
         synced_s = time.monotonic() - began_at
@@ -374,9 +377,11 @@ class GroupCommit:
             self._committed(connection)
         return results
 
+    def _ends_transaction(self, error: sqlite3.Error) -> bool:
+        return is_systemic(error) or not self._connection.in_transaction
+
     def _check_files(self) -> None:
-        """Raises ``StorageError`` if the transaction was written to a file that will never be read
-        again."""
+        """Raises ``StorageError`` if the transaction's file will never be read again."""
         reason = self._moved()
         if reason:
             self.lose(reason)
@@ -388,7 +393,7 @@ class GroupCommit:
         try:
             value = write.work(connection)
         except sqlite3.Error as error:
-            if is_systemic(error) or not connection.in_transaction:
+            if self._ends_transaction(error):
                 raise
             return self._undo(write, storage_error(error))
         except Exception as error:
@@ -402,14 +407,17 @@ class GroupCommit:
         return write, None, error
 
     def _fail(self, writes: Sequence[_Write], problem: StorageError, *, fatal: bool) -> None:
-        # An unmounted disk can cause any error.
-        if fatal and (reason := self.gone or self._moved()):
-            self.lose(reason)
-        elif fatal:
-            self.failure = (
-                "the journal has failed and accepts no more writes until the node is restarted: "
-                f"{problem}"
-            )
+        if fatal:
+            # An unmounted disk can cause any error.
+            reason = self.gone or self._moved()
+            if reason:
+                self.lose(reason)
+            else:
+                self.failure = (
+                    "the journal has failed and accepts no more writes "
+                    f"until the node is restarted: {problem}"
+                )
+
         try:
             if self._connection.in_transaction:
                 self._connection.execute("ROLLBACK")
@@ -437,7 +445,8 @@ class GroupCommit:
         """Wakes the callers, with one call into each event loop. A node has only one loop."""
         by_loop: dict[asyncio.AbstractEventLoop, list[Result]] = {}
         for result in results:
-            by_loop.setdefault(result[0].future.get_loop(), []).append(result)
+            write, _, _ = result
+            by_loop.setdefault(write.future.get_loop(), []).append(result)
         for loop, told in by_loop.items():
             try:
                 loop.call_soon_threadsafe(_deliver, told)
@@ -446,7 +455,12 @@ class GroupCommit:
                     raise
 
     def __repr__(self) -> str:
-        state = "failed" if self.failure else "closed" if self._closing else "open"
+        if self.failure:
+            state = "failed"
+        elif self._closing:
+            state = "closed"
+        else:
+            state = "open"
         return f"<GroupCommit {state} {len(self._writes)} waiting, {self.commits} commits>"
 
 

@@ -88,13 +88,15 @@ def _unpack(db: sqlite3.Connection) -> None:
 _COLUMNS = "sequence, repository, version, change, certificate"
 _ORDER = """
     SELECT repository, version FROM changes GROUP BY repository, version
-    ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version), repository, version"""
+    ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version),
+        repository, version"""
 """Sorting by sequence alone would not do: a change that was downloaded late can have a lower
 sequence than its base."""
 _VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
 _ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
 _GAPS = """
     SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (
-        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there FROM changes GROUP BY repository
+        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there
+        FROM changes GROUP BY repository
         UNION ALL SELECT repository, version, 0 FROM registers
     ) GROUP BY repository HAVING found < latest ORDER BY repository"""

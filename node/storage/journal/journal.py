@@ -4,11 +4,17 @@ authoritative; refs on disk are a view.
 This module is the entry point. It passes the port's queries and writes to the reader and writer
 threads.
 
-    schema.py          the file, its tables and its owner          writes.py       how a write changes the rows
-    group_commit.py    the writer thread, with shared fsyncs       reads.py        all queries
-    deferred.py        notes that wait for another fsync           levels.py       the formats of later cluster levels
-    tables/            the rows of each table, with checksums      startup/        checks and recovery at startup
-    integrity/         scrub and repair while the node runs        ../lock.py      one process per data directory
+    schema.py          the file, its tables and its owner
+    writes.py          how a write changes the rows
+    group_commit.py    the writer thread, with shared fsyncs
+    deferred.py        notes that wait for another fsync
+    reads.py           all queries
+    read_pool.py       the reader threads
+    levels.py          the formats of later cluster levels
+    tables/            the rows of each table, with checksums
+    startup/           checks and recovery at startup
+    integrity/         scrub and repair while the node runs
+    ../lock.py         one process per data directory
 
 ``write`` and ``set_aside`` are durable when they return. Marks and transaction records are visible
 to this process at once, and become durable after ``LINGER_S`` or with the next write. Late
@@ -58,6 +64,7 @@ from node.storage.journal.integrity.checker import SqliteIntegrity
 from node.storage.journal.integrity.path_guard import PathGuard
 from node.storage.journal.integrity.wal_guard import WalGuard
 from node.storage.journal.levels import SqliteLevels
+from node.storage.journal.read_pool import ReadPool, held_reader
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 from node.storage.journal.startup.clean_shutdown import is_sealed, seal
 from node.storage.journal.startup.file_check import abandon, after_close
@@ -120,29 +127,30 @@ class SqliteJournal:
         self.files_removed = count_removals(connection)
         self._sequence = reads.sequence(connection)
         self._transactions_max = transactions_max
-        # Counts records written since the last trim; starts high to force an early trim.
+        # This counts the records since the last trim. It starts high to force an early trim.
         self._kept = transactions_max
-        # Whether the current transaction may have extended the history; writer thread only.
         self._grown = False
+        """Whether the current transaction may have extended the history. Writer thread only."""
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
         self._accepted: Remembered = BoundedDict(ACCEPTED_MAX)  # used by the writer thread only
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
         """The most recent deferred commit of each repository."""
+
         self._file = data_dir / FOLDER_NAME / FILE_NAME
         self.path_guard = PathGuard(data_dir, self._file)
         self._wal_guard = WalGuard(self._file, connection)
-        self._reads = reads.ReadPool(self._file)
-        self._list = StoredList(reads.held_reader(self._file), self._damaged)
+        self._reads = ReadPool(self._file)
+        self._list = StoredList(held_reader(self._file), self._damaged)
         self._writer = GroupCommit(
             connection,
             self._deferred,
-            self._keep,
-            self._committed,
-            self._wal_guard.mark_closed,
-            self._moved,
-            self._wal_guard.copy_back,
+            keep=self._keep,
+            committed=self._committed,
+            closing=self._wal_guard.mark_closed,
+            moved=self._moved,
+            copy_back=self._wal_guard.copy_back,
             waiting_max=waiting_max,
             linger_s=linger_s,
         )
@@ -185,10 +193,11 @@ class SqliteJournal:
             MembersChanged: the voters of its repositories differ from ``members``.
             StorageError: the disk or SQLite cannot be used.
         """
+        file = data_dir / FOLDER_NAME / FILE_NAME
         check_access(data_dir)
         lock = DataDirectoryLock.acquire(data_dir)
         try:
-            untouched = is_sealed(data_dir / FOLDER_NAME / FILE_NAME)
+            untouched = is_sealed(file)
             connection, identity = open_checked(data_dir, node, cluster, lost, untouched)
             try:
                 if members is not None:
@@ -204,10 +213,10 @@ class SqliteJournal:
                     transactions_max=transactions_max,
                 )
             except (MembersChanged, MemoryError):
-                abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+                abandon(connection, file)
                 raise
             except (OSError, sqlite3.Error) as error:
-                abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
+                abandon(connection, file)
                 raise StorageError(
                     f"the journal disappeared while it was being opened: {error}"
                 ) from error
@@ -248,7 +257,10 @@ class SqliteJournal:
         return self._writer.write_delay_s
 
     async def measure_write_delay(self) -> None:
-        await self._writer.submit((lambda db: None) if self._writer.busy_s else rewrite_unchanged)
+        if self._writer.busy_s:
+            await self._writer.submit(lambda db: None)
+        else:
+            await self._writer.submit(rewrite_unchanged)
 
     @property
     def failed(self) -> str:
@@ -263,8 +275,7 @@ class SqliteJournal:
 
     async def check_gone(self) -> None:
         if self._writer.has_queued and not self.failed:
-            # The transaction of the queued writes checks the files, and hurrying it would cost a
-            # sync.
+            # The next transaction checks the files, and hurrying it would cost a sync.
             return
         with suppress(StorageError):  # the writer records the failure
             # The writer checks the files after every transaction, even an empty one.
@@ -300,12 +311,10 @@ class SqliteJournal:
 
         def work(db: sqlite3.Connection) -> tuple[WriteVerdict, AcceptorRecord]:
             self._grown = self._grown or isinstance(op, CommitOp | SnapshotOp)
+            is_access = op.repository == ACCESS_REPOSITORY.key
+            watched = self._list.writing(db, op) if is_access else _UNWATCHED
             try:
-                with (
-                    self._list.writing(db, op)
-                    if op.repository == ACCESS_REPOSITORY.key
-                    else _UNWATCHED
-                ):
+                with watched:
                     answer = request.perform(db, self._accepted)
             except JournalDamaged as error:
                 self._damaged(error)
@@ -335,10 +344,10 @@ class SqliteJournal:
     ) -> None:
         """Runs before the replica is told that the snapshot was written.
         So the rows still match the snapshot's list."""
-        if (
-            not (written.cancelled() or written.exception())
-            and written.result()[0] is WriteVerdict.DONE
-        ):
+        if written.cancelled() or written.exception():
+            return
+        verdict, _ = written.result()
+        if verdict is WriteVerdict.DONE:
             received.stored_as = self._list.now
 
     async def depart(self, repository: RepoId, moved: Moved) -> bool:
@@ -381,6 +390,7 @@ class SqliteJournal:
         if self._waits(repository):
             # Without a flush, the replica would miss its queued commit and never apply it (J3).
             await self.flush()
+
         # Read the queued synced version before the query. In the reverse order, a concurrent flush
         # could hide it.
         noted = self._deferred.synced(repository)
@@ -388,9 +398,8 @@ class SqliteJournal:
             loaded = await self._load_access(members)
         else:
             loaded = await self._query(lambda db: reads.load(db, repository, members))
-        return replace(
-            loaded, synced=max(loaded.synced, min(noted, loaded.register.position.version))
-        )
+        noted = min(noted, loaded.register.position.version)
+        return replace(loaded, synced=max(loaded.synced, noted))
 
     async def _load_access(self, members: VoterSet) -> Loaded:
         """Loads ``gitquorum/access``, and leaves a long list of repositories on disk (N7)."""
@@ -440,7 +449,9 @@ class SqliteJournal:
         def question(db: sqlite3.Connection) -> HistoryEntry | None:
             return reads.find_key(db, repository, key)
 
-        return await (self._query_history(question, repository) if flush else self._query(question))
+        if flush:
+            return await self._query_history(question, repository)
+        return await self._query(question)
 
     async def repositories(self, after: str, limit: int) -> Sequence[Register]:
         return await self._query_history(lambda db: reads.repositories(db, after, limit))
@@ -465,9 +476,8 @@ class SqliteJournal:
     async def changed(
         self, since: int, limit: int, *, flush: bool = True
     ) -> tuple[int, Sequence[Held]]:
-        return await (self._query_history if flush else self._query)(
-            lambda db: reads.changed(db, since, limit)
-        )
+        query = self._query_history if flush else self._query
+        return await query(lambda db: reads.changed(db, since, limit))
 
     async def held(self, after: str, limit: int) -> Sequence[Held]:
         return await self._query_history(lambda db: reads.held(db, after, limit))
@@ -482,9 +492,8 @@ class SqliteJournal:
         return await self._query(reads.packs_in_use)
 
     async def transaction(self, txn: TxnId) -> TransactionRecord | None:
-        return self._deferred.transaction(txn) or await self._query(
-            lambda db: reads.transaction(db, txn)
-        )
+        queued = self._deferred.transaction(txn)
+        return queued or await self._query(lambda db: reads.transaction(db, txn))
 
     @property
     def integrity(self) -> SqliteIntegrity:

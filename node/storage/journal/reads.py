@@ -1,25 +1,18 @@
 """All queries of the journal. Each is a function of a read-only connection, and sees one snapshot.
 
-They run on a few threads of their own (``ReadPool``), so neither the event loop nor the writer
+They run on a few threads of their own (``read_pool.py``), so neither the event loop nor the writer
 waits for them.
 """
 
-import asyncio
 import sqlite3
 from collections.abc import Callable, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from pathlib import Path
-from queue import SimpleQueue
-from typing import TypeVar
 
 from node.ports.errors import (
     DamagedPart,
-    DiskRefused,
     HistorySkipped,
     JournalDamaged,
     JournalRefused,
-    StorageError,
 )
 from node.ports.journal import Changed, Committed, Held, Loaded, TransactionRecord
 from node.protocol.messages import HistoryEntry, InlinePack, Summary
@@ -37,8 +30,6 @@ from node.storage.journal.codec import (
     read_transaction,
     read_voters,
 )
-from node.storage.journal.errors import storage_error
-from node.storage.journal.schema import connect_reader
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE, departure
 from node.storage.journal.tables.rows import (
@@ -55,78 +46,11 @@ from node.storage.journal.tables.rows import (
 from node.storage.journal.tables.skipped import skipped
 from node.storage.journal.tables.values import read_files, read_locks, read_packs, read_refs
 
-T = TypeVar("T")
 ReadRefs = Callable[[sqlite3.Connection, RegisterRow], RefTable]
 
 HISTORY_PAGE_BYTES = 2 * 1024**2
 """Once a history page exceeds this size, it ends at the next certified change.
 So it fits a message and is verifiable (R2)."""
-
-READERS = 2
-READS_MAX = 10_000
-
-
-class ReadPool:
-    """Reader threads with a bounded queue.
-    Each opens its connection at the start, because the file may be replaced later."""
-
-    def __init__(self, path: Path, *, readers: int = READERS, reads_max: int = READS_MAX) -> None:
-        """Raises ``sqlite3.Error``."""
-        self._reads_max = reads_max
-        self._reads = 0
-        self._connections: SimpleQueue[sqlite3.Connection] = SimpleQueue()
-        for _ in range(readers):
-            self._connections.put(held_reader(path))
-        self._threads = ThreadPoolExecutor(readers, thread_name_prefix="journal-reader")
-        self._closed = False
-
-    async def run(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        """Raises ``StorageError``, or ``DiskRefused`` if too many reads are queued."""
-        if self._closed:
-            raise StorageError("the journal is closed")
-        if self._reads >= self._reads_max:
-            raise DiskRefused(
-                f"journal overloaded: {self._reads_max} reads are queued; try again later"
-            )
-        self._reads += 1
-        try:
-            return await asyncio.get_running_loop().run_in_executor(
-                self._threads, self._query, question
-            )
-        finally:
-            self._reads -= 1
-
-    def close(self) -> None:
-        """Waits for the threads and closes the connections. Idempotent."""
-        self._closed = True
-        self._threads.shutdown(wait=True)
-        while not self._connections.empty():
-            self._connections.get().close()
-
-    def _query(self, question: Callable[[sqlite3.Connection], T]) -> T:
-        connection = self._connections.get()  # there is one connection per thread
-        try:
-            connection.execute("BEGIN")
-            try:
-                return question(connection)
-            finally:
-                connection.execute("ROLLBACK")
-        except sqlite3.Error as error:
-            raise storage_error(error) from error
-        finally:
-            self._connections.put(connection)
-
-
-def held_reader(path: Path) -> sqlite3.Connection:
-    """Connects and runs one read, so that the connection acquires its file lock.
-    It keeps the lock until it is closed."""
-    connection = connect_reader(path)
-    try:
-        connection.execute("SELECT 1 FROM identity").fetchone()
-    except BaseException:
-        connection.close()
-        raise
-    return connection
 
 
 def load(
@@ -136,12 +60,13 @@ def load(
     A repository with damaged rows is not loaded."""
     row, accepted = read_row(db, repository)
     record = record_of(row, accepted)
-    if row is not None and (moved := departure(row)):
+    if row is None:
+        return Loaded(record, Register(repository, members))
+    if moved := departure(row):
         return Loaded(record, Register(repository, moved.voters), row.set_aside, departure=moved)
-    if row is None or record.committed == ORIGIN:
-        return Loaded(
-            record, Register(repository, members), *((row.set_aside, row.synced) if row else ())
-        )
+    if record.committed == ORIGIN:
+        return Loaded(record, Register(repository, members), row.set_aside, row.synced)
+
     register = register_of(
         row, refs(db, row), read_packs(db, row), read_files(db, row), read_locks(db, row)
     )
@@ -176,6 +101,7 @@ def history(
             size += len(row.change)
             if size > HISTORY_PAGE_BYTES and row.certificate:
                 return tuple(entries)
+
     wanted = since + len(entries) + 1
     if len(entries) < limit and db.execute(_HAS_LATER, (repository, wanted)).fetchone():
         if wanted not in skipped(db, repository):
@@ -243,19 +169,20 @@ def size_bytes(db: sqlite3.Connection, repository: RepoId) -> int:
 def latest(db: sqlite3.Connection, before: int | None, limit: int) -> list[Changed]:
     """Lists recently changed repositories for display, without verifying checksums.
     Omits names that do not match their key."""
-    rows = map(
-        Changed._make, db.execute(_READ_LATEST, (2**62 if before is None else before, limit))
-    )
+    if before is None:
+        before = 2**62
+    rows = map(Changed._make, db.execute(_READ_LATEST, (before, limit)))
     return [row for row in rows if row.name.lower() == row.repository]
 
 
 def held_locks(db: sqlite3.Connection, query: LockQuery) -> list[tuple[RepoId, Lock]]:
     """Lists locks for display, without verifying checksums.
     There is no index by holder, so this may read all locks."""
+    placeholders = ", ".join("?" * len(query.holders))
     rows = db.execute(
-        "SELECT repository, id, name, holder, at_ms FROM locks WHERE (repository, name) > (?, "
-        f"?) AND holder IN ({', '.join('?' * len(query.holders))}) ORDER BY repository, "
-        f"name LIMIT {LOCKS_PAGE_MAX}",
+        "SELECT repository, id, name, holder, at_ms FROM locks "
+        f"WHERE (repository, name) > (?, ?) AND holder IN ({placeholders}) "
+        f"ORDER BY repository, name LIMIT {LOCKS_PAGE_MAX}",
         (*query.after, *query.holders),
     )
     return [(repository, Lock(*rest)) for repository, *rest in rows]
@@ -277,8 +204,10 @@ def changed(
 ) -> tuple[int, list[Held]]:
     """Returns the page's last sequence number and its changed repositories.
     An empty page has the journal's latest number."""
-    rows = db.execute(_READ_CHANGED, (since, 0 if departures else 1, limit)).fetchall()
-    return rows[-1][0] if rows else sequence(db), [_held(*row[1:]) for row in rows]
+    version_min = 0 if departures else 1
+    rows = db.execute(_READ_CHANGED, (since, version_min, limit)).fetchall()
+    reached = rows[-1][0] if rows else sequence(db)
+    return reached, [_held(*row[1:]) for row in rows]
 
 
 def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
@@ -287,8 +216,8 @@ def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
 
 def without_history(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[RepoId]:
     query = (
-        f"SELECT repository FROM registers WHERE repository {AMONG} AND (version > 0 OR "
-        "voters IS NOT NULL)"
+        "SELECT repository FROM registers "
+        f"WHERE repository {AMONG} AND (version > 0 OR voters IS NOT NULL)"
     )
     known = {repository for (repository,) in db.execute(query, among(repositories))}
     return [each for each in repositories if each not in known]
@@ -335,9 +264,12 @@ def transaction(db: sqlite3.Connection, txn: TxnId) -> TransactionRecord | None:
     row = db.execute(
         "SELECT settled, submitted_at_ms, record, sum FROM transactions WHERE txn = ?", (txn,)
     ).fetchone()
-    if row is None or transaction_sum(txn, *row[:3]) != row[3]:
+    if row is None:
         return None
-    return read_transaction(row[2])
+    settled, submitted_at_ms, record, kept_sum = row
+    if transaction_sum(txn, settled, submitted_at_ms, record) != kept_sum:
+        return None
+    return read_transaction(record)
 
 
 def register_of(
@@ -353,21 +285,21 @@ def register_of(
     assert row.voters is not None
     extras = read_extras(row.voters)
     return Register(
-        RepoId(row.repository),
-        read_voters(row.voters),
-        position,
-        bool(row.present),
-        row.name,
-        RefName(row.head),
-        refs,
-        row.floor,
-        packs,
-        row.marked,
-        files,
-        row.dropped,
-        locks,
-        extras.labeled,
-        extras.chosen_format,
+        repository=RepoId(row.repository),
+        voters=read_voters(row.voters),
+        position=position,
+        exists=bool(row.present),
+        name=row.name,
+        head=RefName(row.head),
+        refs=refs,
+        deleted_at_version=row.floor,
+        packs=packs,
+        marked=row.marked,
+        files=files,
+        dropped=row.dropped,
+        locks=locks,
+        labeled=extras.labeled,
+        chosen_format=extras.chosen_format,
     )
 
 
@@ -393,10 +325,12 @@ _READ_REPOSITORIES = f"""
     SELECT {", ".join(RegisterRow._fields)}, value_sum FROM registers
     WHERE present = 1 AND repository > ? ORDER BY repository LIMIT ?"""
 _READ_LATEST = """
-    SELECT r.sequence, r.repository, r.name, h.committed_at_ms FROM registers r JOIN history h USING (sequence)
+    SELECT r.sequence, r.repository, r.name, h.committed_at_ms
+    FROM registers r JOIN history h USING (sequence)
     WHERE r.present = 1 AND r.sequence < ? ORDER BY r.sequence DESC LIMIT ?"""
 _READ_RECENT = """
-    SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository), h.version, h.committed_at_ms
+    SELECT h.repository, IIF(lower(r.name) = h.repository, r.name, h.repository),
+        h.version, h.committed_at_ms
     FROM history h CROSS JOIN registers r USING (repository) ORDER BY h.sequence DESC LIMIT ?"""
 _HELD = "repository, version, digest, voters, present FROM registers"
 _READ_CHANGED = (

@@ -144,7 +144,7 @@ CREATE TABLE tree_sums (prefix TEXT PRIMARY KEY, leaves INTEGER NOT NULL, total 
 CREATE TABLE tree_leaves (
     path TEXT NOT NULL, repository TEXT NOT NULL, version INTEGER NOT NULL, digest TEXT NOT NULL, PRIMARY KEY (path, repository)
 ) STRICT, WITHOUT ROWID;
-"""
+"""  # noqa: E501  (SQLite stores this text, so it must not change)
 
 
 def open_database(
@@ -282,8 +282,11 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
             "the journal's file system does not support write-ahead logging "
             f"(journal mode {mode!r})"
         )
-    if not untouched and (damage := check_pages(connection, "quick_check")):
-        raise JournalDamaged(None, DamagedPart.DATABASE, damage)
+    if not untouched:
+        damage = check_pages(connection, "quick_check")
+        if damage:
+            raise JournalDamaged(None, DamagedPart.DATABASE, damage)
+
     if not tables:
         _create(connection, node, cluster)
     elif "identity" not in tables:

@@ -80,16 +80,16 @@ class OpWrite:
             return self._known(db, self.op.change.position), before
         if verdict is not WriteVerdict.DONE:
             return verdict, before
+
         check_step(before, after)
         moved = _moved(row or RegisterRow(self.op.repository), after)
         if isinstance(self.op, CommitOp):
-            write_row(db, self._commit(db, self.op.change, moved))
+            moved = self._commit(db, self.op.change, moved)
         elif isinstance(self.op, AcceptOp | RejoinOp) and after.accepted is not before.accepted:
-            write_row(db, _store_accepted(db, moved, before, after, self.packs, remembered))
+            moved = _store_accepted(db, moved, before, after, self.packs, remembered)
         elif isinstance(self.op, SnapshotOp):
-            write_row(db, self._skip(db, self.op, before.committed.version, moved))
-        else:
-            write_row(db, moved)
+            moved = self._skip(db, self.op, before.committed.version, moved)
+        write_row(db, moved)
         return verdict, after
 
     def _known(self, db: sqlite3.Connection, position: Position) -> WriteVerdict:
@@ -123,7 +123,8 @@ class OpWrite:
         }
         _store_uses(db, op.repository, "committed", newer, self.packs)
         if since + 1 < row.version:
-            row = row.with_skipped(range(row.skipped.start or since + 1, row.version))
+            first_skipped = row.skipped.start or since + 1
+            row = row.with_skipped(range(first_skipped, row.version))
         return values.store_value(db, row._replace(sequence=sequence), op.register)
 
 
@@ -134,17 +135,16 @@ def add_history(
     at_ms: int,
     sequence: int | None = None,
 ) -> int:
-    """Adds a history row and returns its sequence number, which defaults to the next unused
-    number."""
+    """Adds a history row and returns its sequence number, by default the next unused one."""
     repository = change.repository
     position = change.position
-    if certificate is not None and (certificate.repository, certificate.position) != (
-        repository,
-        position,
-    ):
-        raise StorageError(
-            "the commit's certificate belongs to another change; nothing was written"
-        )
+    if certificate is not None:
+        matches = certificate.repository == repository and certificate.position == position
+        if not matches:
+            raise StorageError(
+                "the commit's certificate belongs to another change; nothing was written"
+            )
+
     version = position.version
     text = to_text(change)
     proof = to_text(certificate) if certificate else None
@@ -152,9 +152,9 @@ def add_history(
         history_sum(repository, version, position.digest, text, at_ms),
         certificate_sum(repository, version, proof),
     )
-    sequence = db.execute(
-        _ADD_HISTORY, (sequence, repository, version, position.digest, text, proof, at_ms, *sums)
-    ).lastrowid
+    columns = (sequence, repository, version, position.digest, text, proof, at_ms, *sums)
+    sequence = db.execute(_ADD_HISTORY, columns).lastrowid
+
     for request in change.requests:
         db.execute(_ADD_TXN, (request.txn, repository, version))
         if request.key is not None:
@@ -189,15 +189,14 @@ def set_aside(db: sqlite3.Connection, repository: RepoId, aside: SetAside) -> No
 def store_certificate(db: sqlite3.Connection, certificate: Certificate) -> None:
     """Adds the certificate to its history row, if the row has none yet.
     Does nothing if their digests differ."""
+    repository = certificate.repository
     position = certificate.position
     text = to_text(certificate)
-    old = versions.packed_at(db, certificate.repository, position.version)
-    if old is not None and (old.digest, old.certificate) == (position.digest, None):
-        versions.thaw(db, certificate.repository, position.version)
-    total = certificate_sum(certificate.repository, position.version, text)
-    db.execute(
-        _ADD_CERTIFICATE, (text, total, certificate.repository, position.version, position.digest)
-    )
+    old = versions.packed_at(db, repository, position.version)
+    if old is not None and old.digest == position.digest and old.certificate is None:
+        versions.thaw(db, repository, position.version)
+    checksum = certificate_sum(repository, position.version, text)
+    db.execute(_ADD_CERTIFICATE, (text, checksum, repository, position.version, position.digest))
 
 
 def keep_notes(db: sqlite3.Connection, notes: Notes) -> list[JournalDamaged]:
@@ -260,6 +259,7 @@ def _store_accepted(
         remembered[text] = after.accepted
     total = accepted_sum(repository, text)
     db.execute("INSERT OR REPLACE INTO accepted VALUES (?, ?, ?)", (repository, text, total))
+
     let_go = _packs_of(before)
     if let_go:
         db.execute(
@@ -279,13 +279,8 @@ def _packs_of(record: AcceptorRecord) -> set[str]:
 def _store_packs(
     db: sqlite3.Connection, change: Change, role: str, packs: Sequence[InlinePack]
 ) -> None:
-    _store_uses(
-        db,
-        change.repository,
-        role,
-        {pack.sha256: change.base.version + 1 for pack in change.packs},
-        packs,
-    )
+    named = {pack.sha256: change.base.version + 1 for pack in change.packs}
+    _store_uses(db, change.repository, role, named, packs)
 
 
 def _store_uses(
@@ -315,8 +310,12 @@ def _drop_unused(db: sqlite3.Connection, candidates: Iterable[str]) -> None:
 def _mark_synced(db: sqlite3.Connection, repository: RepoId, synced: int) -> None:
     """Marks the version as synced, and drops the packs that are no longer needed."""
     row, _ = read_row(db, repository)
-    if row is None or (synced := min(synced, row.version)) <= row.synced:
+    if row is None:
         return
+    synced = min(synced, row.version)
+    if synced <= row.synced:
+        return
+
     write_row(db, row._replace(synced=synced))
     named = [sha256 for (sha256,) in db.execute(_USES_SYNCED, (repository,))]
     if named:
@@ -325,7 +324,8 @@ def _mark_synced(db: sqlite3.Connection, repository: RepoId, synced: int) -> Non
 
 
 _ADD_HISTORY = f"""
-    INSERT INTO history (sequence, repository, version, digest, change, certificate, committed_at_ms, sum, certificate_sum)
+    INSERT INTO history (sequence, repository, version, digest, change, certificate,
+        committed_at_ms, sum, certificate_sum)
     VALUES (COALESCE(?, {SEQUENCE} + 1), ?, ?, ?, ?, ?, ?, ?, ?)"""
 _ADD_TXN = "INSERT OR IGNORE INTO history_txns VALUES (?, ?, ?)"
 _ADD_KEY = """
@@ -342,7 +342,9 @@ _DROP_SYNCED_USES = """
     AND version <= (SELECT synced FROM registers WHERE repository = ?)"""
 _DROP_PACK = """
     DELETE FROM inline_packs WHERE sha256 = ? AND NOT EXISTS (
-        SELECT 1 FROM pack_uses JOIN registers USING (repository) WHERE sha256 = ? AND pack_uses.version > registers.synced)"""
+        SELECT 1 FROM pack_uses JOIN registers USING (repository)
+        WHERE sha256 = ? AND pack_uses.version > registers.synced)"""
 _KEEP_TRANSACTION = "INSERT OR REPLACE INTO transactions VALUES (?, ?, ?, ?, ?)"
 _TRIM_TRANSACTIONS = """
-    DELETE FROM transactions WHERE txn IN (SELECT txn FROM transactions ORDER BY settled DESC, submitted_at_ms LIMIT ?)"""
+    DELETE FROM transactions WHERE txn IN (
+        SELECT txn FROM transactions ORDER BY settled DESC, submitted_at_ms LIMIT ?)"""

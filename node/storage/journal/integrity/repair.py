@@ -101,13 +101,14 @@ def repair_value(db: sqlite3.Connection, value: Register) -> bool:
     (sequence,) = db.execute(
         "SELECT COALESCE(MAX(sequence), 0) FROM history WHERE repository = ?", (repository,)
     ).fetchone()
-    row = kept._replace(sequence=sequence, synced=kept.synced if whole else 0).with_skipped(
-        range(0)
-    )
+    synced = kept.synced if whole else 0
+    row = kept._replace(sequence=sequence, synced=synced).with_skipped(range(0))
     repaired = store_value(db, row, value)
     if repository == ACCESS_REPOSITORY.key:
         distrust_totals(db)
-    write_row(db, repaired if whole else repaired.with_aside(harder(_believed(kept), REPAIRED)))
+    if not whole:
+        repaired = repaired.with_aside(harder(_believed(kept), REPAIRED))
+    write_row(db, repaired)
     return True
 
 
@@ -211,11 +212,14 @@ def drop_obsolete(db: sqlite3.Connection) -> None:
 
 
 _REPAIR_HISTORY = """
-    INSERT INTO history (sequence, repository, version, digest, change, committed_at_ms, sum, certificate, certificate_sum)
+    INSERT INTO history (sequence, repository, version, digest, change, committed_at_ms, sum,
+        certificate, certificate_sum)
     VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?)
-    ON CONFLICT (repository, version) DO UPDATE SET digest = excluded.digest, change = excluded.change,
+    ON CONFLICT (repository, version) DO UPDATE SET
+    digest = excluded.digest, change = excluded.change,
     committed_at_ms = excluded.committed_at_ms, sum = excluded.sum,
     certificate = excluded.certificate, certificate_sum = excluded.certificate_sum"""
 _DROP_BEYOND = """
-    DELETE FROM history WHERE repository = ? AND version > (SELECT version FROM registers WHERE repository = ?)"""
+    DELETE FROM history
+    WHERE repository = ? AND version > (SELECT version FROM registers WHERE repository = ?)"""
 _IS_OLD = "SELECT 1 FROM registers WHERE repository = ? AND version > ?"

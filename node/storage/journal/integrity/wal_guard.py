@@ -155,7 +155,8 @@ class WalGuard:
 
     def _copy_back(self, connection: sqlite3.Connection, *, erase: bool) -> None:
         # Schedule a retry in case of failure.
-        self._due, self._salt = self._end.frames + RETRY_PAGES, self._end.salt
+        self._due = self._end.frames + RETRY_PAGES
+        self._salt = self._end.salt
         file_check.renew_stamp(connection, self._stamp)
         self._stamps = file_check.stamps(connection)
         reason = self.overwritten()

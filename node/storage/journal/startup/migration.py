@@ -226,19 +226,23 @@ def _packs(db: sqlite3.Connection, row: RegisterRow) -> list[tuple[object, ...]]
 
 
 _OLD_VALUES = """
-    SELECT repository, sequence, present, name, head, voters, floor, refs_sum, applied, synced, stopped, value_sum
+    SELECT repository, sequence, present, name, head, voters, floor, refs_sum,
+        applied, synced, stopped, value_sum
     FROM old_registers"""
 _UNCHANGED = """
-    repository, promised_round, promised_node, promised_attempt, version, digest, in_doubt, accepted_sum,
+    repository, promised_round, promised_node, promised_attempt,
+    version, digest, in_doubt, accepted_sum,
     sequence, present, name, head, voters, floor, refs_sum, synced, sum, value_sum"""
 _COPY_REGISTERS = f"""
     INSERT INTO registers (
-        {_UNCHANGED}, packs_sum, files_sum, locks_sum, dropped, skipped_start, skipped_stop, aside, aside_detail)
+        {_UNCHANGED}, packs_sum, files_sum, locks_sum, dropped,
+        skipped_start, skipped_stop, aside, aside_detail)
     SELECT {_UNCHANGED}, 0, 0, 0, 0, 0, 0,
         CASE WHEN stopped = '' THEN ''
             WHEN stopped GLOB 'damaged: *' THEN 'DAMAGED'
             WHEN stopped GLOB 'internal error*' THEN 'INTERNAL_ERROR'
             ELSE 'HISTORY' END,
-        CASE WHEN stopped GLOB 'damaged: *' OR stopped GLOB 'internal error: *' THEN substr(stopped, instr(stopped, ':') + 2)
+        CASE WHEN stopped GLOB 'damaged: *' OR stopped GLOB 'internal error: *'
+            THEN substr(stopped, instr(stopped, ':') + 2)
             ELSE stopped END
     FROM old_registers"""

@@ -25,7 +25,8 @@ STAYS_OPEN = (
     'To require tokens, set access = "tokens" on every node and restart them all'
 )
 CHOICES = f"""\
-the data is from a release without accounts or TLS, and other machines may reach this node. Nothing was changed.
+the data is from a release without accounts or TLS, and other machines may reach this node. \
+Nothing was changed.
 Add these lines at the top of node.toml on every node (docs/run/older-releases.md, From c5eb477).
 Either keep the cluster open to anyone who can reach it:
     {OPEN}

@@ -62,7 +62,9 @@ def open_checked(
     except sqlite3.Error as error:
         abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
         raise storage_error(error) from error
-    if identity.incarnation == FIRST and (kept := moved_aside(data_dir / FOLDER_NAME)):
+
+    kept = moved_aside(data_dir / FOLDER_NAME) if identity.incarnation == FIRST else None
+    if kept:
         log.warning(
             "earlier journal found",
             kept=str(kept[0]),
@@ -131,7 +133,8 @@ def _open_checked(
         lose(connection, str(error))
         return connection, identity
     try:
-        if not untouched and (damaged := damaged_records(connection)):
+        damaged = None if untouched else damaged_records(connection)
+        if damaged:
             log.error("acceptor record lost", found=damaged)
             lose(connection, f"acceptor records are corrupt: {', '.join(damaged[:3])}")
     except sqlite3.Error as error:

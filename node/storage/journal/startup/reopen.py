@@ -40,7 +40,8 @@ async def reopen_journal(
                 journal = await _opened(open_, lost)
             except Exception as error:
                 # Retry after any error, since no other task reopens the journal.
-                wants, fault = f"its disk: {error}", not isinstance(error, StorageError | OSError)
+                wants = f"its disk: {error}"
+                fault = not isinstance(error, StorageError | OSError)
             else:
                 log.warning("journal reopened", reason=old.gone, rejoins=bool(lost))
                 return journal

@@ -60,13 +60,22 @@ class Block(NamedTuple):
         except (zlib.error, msgspec.DecodeError, UnicodeError):
             # The block was edited, and its checksum was updated to match.
             return []
-        return [
-            HistoryRow.of(sequence, self.repository, version, digest, change, certificate, at_ms)
-            for version, (sequence, digest, change, certificate, at_ms) in enumerate(
-                kept, self.first_version
-            )
-            if version > since and (until is None or version <= until)
-        ]
+
+        found = []
+        for version, columns in enumerate(kept, self.first_version):
+            if version > since and (until is None or version <= until):
+                sequence, digest, change, certificate, at_ms = columns
+                row = HistoryRow.of(
+                    sequence,
+                    self.repository,
+                    version,
+                    digest=digest,
+                    change=change,
+                    certificate=certificate,
+                    at_ms=at_ms,
+                )
+                found.append(row)
+        return found
 
 
 COLUMNS = ", ".join(Block._fields)

@@ -21,7 +21,8 @@ from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import RegisterRow, read_row, write_row
 
 SEQUENCE = """(
-    SELECT COALESCE((SELECT MAX(sequence) FROM registers WHERE sequence > newest AND version = 0), newest)
+    SELECT COALESCE(
+        (SELECT MAX(sequence) FROM registers WHERE sequence > newest AND version = 0), newest)
     FROM (SELECT MAX(COALESCE(MAX(sequence), 0), 0) AS newest FROM history))"""
 """The query for the highest sequence number of any change or departure."""
 
@@ -62,9 +63,12 @@ def depart(db: sqlite3.Connection, repository: RepoId, moved: Moved) -> bool:
 
 
 def departure(row: RegisterRow) -> Moved | None:
-    if row.version or not row.voters or (at := read_extras(row.voters).departed_at) is None:
+    if row.version or not row.voters:
         return None
-    return Moved(at, read_voters(row.voters))
+    departed_at = read_extras(row.voters).departed_at
+    if departed_at is None:
+        return None
+    return Moved(departed_at, read_voters(row.voters))
 
 
 def _drop_txns(db: sqlite3.Connection, row: RegisterRow) -> None:

@@ -66,7 +66,7 @@ CREATE TABLE life (
 ) STRICT;
 CREATE TABLE enrolled (node TEXT PRIMARY KEY, incarnation INTEGER NOT NULL, life TEXT NOT NULL) STRICT, WITHOUT ROWID;
 CREATE TABLE seen (node TEXT PRIMARY KEY, life TEXT NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
-"""
+"""  # noqa: E501  (SQLite stores this text, so it must not change)
 
 DAMAGED = "its record of node incarnations is not what was written"
 """The reason shown when damage to these tables forces the node to rejoin.

@@ -56,4 +56,5 @@ def named(db: sqlite3.Connection, prefix: str) -> NamedFiles:
 
 
 _UPLOADS_IN_DOUBT = """
-    SELECT accepted FROM registers CROSS JOIN accepted USING (repository) WHERE in_doubt = 1 AND instr(accepted, '"adds"')"""
+    SELECT accepted FROM registers CROSS JOIN accepted USING (repository)
+    WHERE in_doubt = 1 AND instr(accepted, '"adds"')"""

@@ -28,7 +28,7 @@ _TABLE = """
     PRAGMA journal_mode = OFF;
     PRAGMA synchronous = OFF;
     CREATE TABLE refs (repository TEXT, name TEXT, oid TEXT, peeled TEXT, sum INTEGER, PRIMARY KEY (repository, name))
-    WITHOUT ROWID;"""
+    WITHOUT ROWID;"""  # noqa: E501  (SQLite stores this text)
 
 
 class ReceivedList(Moment):

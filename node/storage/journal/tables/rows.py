@@ -117,11 +117,17 @@ class HistoryRow(NamedTuple):
         certificate: str | None,
         at_ms: int,
     ) -> "HistoryRow":
-        sums = (
-            history_sum(repository, version, digest, change, at_ms),
-            certificate_sum(repository, version, certificate),
+        return cls(
+            sequence=sequence,
+            repository=repository,
+            version=version,
+            digest=digest,
+            change=change,
+            certificate=certificate,
+            committed_at_ms=at_ms,
+            sum=history_sum(repository, version, digest, change, at_ms),
+            certificate_sum=certificate_sum(repository, version, certificate),
         )
-        return cls(sequence, repository, version, digest, change, certificate, at_ms, *sums)
 
     @property
     def text_bytes(self) -> int:
@@ -258,10 +264,11 @@ _QUALIFIED = ", ".join(f"r.{column}" for column in RegisterRow._fields)
 _READ = f"""
     SELECT {_QUALIFIED}, r.sum, r.value_sum, a.accepted, a.sum
     FROM registers AS r LEFT JOIN accepted AS a USING (repository) WHERE r.repository = ?"""
+_WRITTEN = (*RegisterRow._fields, "sum", "value_sum")
 _WRITE = f"""
-    INSERT INTO registers ({_COLUMNS}, sum, value_sum) VALUES ({", ".join("?" * (len(RegisterRow._fields) + 2))})
+    INSERT INTO registers ({_COLUMNS}, sum, value_sum) VALUES ({", ".join("?" * len(_WRITTEN))})
     ON CONFLICT (repository) DO UPDATE SET
-    {", ".join(f"{column} = excluded.{column}" for column in (*RegisterRow._fields[1:], "sum", "value_sum"))}"""
+    {", ".join(f"{column} = excluded.{column}" for column in _WRITTEN[1:])}"""
 _TRACES = (
     "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE "
     "repository = ? LIMIT 1"

@@ -219,9 +219,11 @@ class StoredList:
             if totals.checksum != wanted:
                 raise _damage()
             computed(totals)
-        newer = {
-            name: (found := _one(db, name)) and _verified(found) for name in moment.changed_since()
-        }
+
+        newer = {}
+        for name in moment.changed_since():
+            found = _one(db, name)
+            newer[name] = _verified(found) if found else None
         resident = RefTable({each[0]: _verified(each) for each in (*below, *above)})
         return StoredRefs(resident, moment, newer, totals.rows, totals.total)
 
@@ -291,13 +293,17 @@ def distrust_totals(db: sqlite3.Connection) -> None:
 def _update_totals(
     db: sqlite3.Connection, before: Collection[Row | None], after: Collection[Row | None]
 ) -> None:
-    if before and _has_table(db) and (totals := _read_totals(db)):
-        try:
-            write_totals(
-                db, totals.counting(filter(None, before), -1).counting(filter(None, after))
-            )
-        except JournalDamaged:
-            distrust_totals(db)
+    if not before or not _has_table(db):
+        return
+    totals = _read_totals(db)
+    if not totals:
+        return
+    try:
+        totals = totals.counting(filter(None, before), -1)
+        totals = totals.counting(filter(None, after))
+        write_totals(db, totals)
+    except JournalDamaged:
+        distrust_totals(db)
 
 
 def _read_totals(db: sqlite3.Connection) -> Totals | None:

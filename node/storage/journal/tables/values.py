@@ -64,11 +64,13 @@ class _Rows:
     ) -> int:
         """Writes the rows, and deletes each row whose value is ``None``.
         Returns the new value of the checksum ``total``."""
-        # There are no rows yet, so skip the lookups, which cost as much as the writes.
-        first = not total
+        # If there are no rows yet, skip the lookups, which cost as much as the writes.
+        had_rows = bool(total)
         for name, columns in changes.items():
-            if not first and (known := db.execute(self._sum, (repository, name)).fetchone()):
-                total ^= known[0]
+            if had_rows:
+                known = db.execute(self._sum, (repository, name)).fetchone()
+                if known:
+                    total ^= known[0]
             if columns is None:
                 db.execute(self._drop, (repository, name))
             else:

@@ -100,10 +100,12 @@ _PLAIN = (
 )
 _BLOCKS = f"""
     SELECT {blocks.COLUMNS} FROM history_blocks
-    WHERE repository = ? AND last_version > ? AND last_version < ? AND first_version <= ? ORDER BY last_version"""
+    WHERE repository = ? AND last_version > ? AND last_version < ? AND first_version <= ?
+    ORDER BY last_version"""
 _THAW = f"""
     DELETE FROM history_blocks
-    WHERE repository = ? AND (? BETWEEN first_version AND last_version OR first_version > last_version)
+    WHERE repository = ?
+        AND (? BETWEEN first_version AND last_version OR first_version > last_version)
     RETURNING {blocks.COLUMNS}"""
 _RESTORE = (
     f"INSERT OR REPLACE INTO history ({_COLUMNS}) VALUES "
