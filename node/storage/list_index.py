@@ -35,7 +35,7 @@ _TABLES = f"""
     CREATE TABLE terms (term TEXT PRIMARY KEY) STRICT, WITHOUT ROWID;
     CREATE TABLE blobs (oid TEXT PRIMARY KEY, content BLOB NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
     CREATE TABLE state (version INTEGER, digest TEXT, terms_sum INTEGER NOT NULL) STRICT;
-    INSERT INTO state VALUES (NULL, NULL, 0);"""
+    INSERT INTO state VALUES (NULL, NULL, 0);"""  # noqa: E501  (SQLite stores this text)
 _NO_DAMAGE = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_NOMEM)
 _VARIABLES_MAX = 500
 
@@ -212,11 +212,12 @@ class SqliteIndexFile:
                 "SELECT group_concat(term, char(10)), "
                 "max(term) FROM (SELECT term FROM terms WHERE term > ? ORDER BY 1 LIMIT ?)"
             )
-            while (
-                not self._closed and (found := db.execute(page, (after, CHECK_PAGE)).fetchone())[0]
-            ):
-                total = total - _terms_sum(found[0].split("\n"))
-                after = found[1]
+            while not self._closed:
+                terms, last_term = db.execute(page, (after, CHECK_PAGE)).fetchone()
+                if not terms:
+                    break
+                total -= _terms_sum(terms.split("\n"))
+                after = last_term
         if total and not self._closed:
             self.damaged = True
             raise ListUnreadable(f"{self._path} does not match its checksum")

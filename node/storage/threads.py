@@ -58,12 +58,14 @@ class Threads:
         """Like ``run``, but if the caller is cancelled, waits for ``function`` to finish before
         raising the cancellation."""
         job: Job[T] = Job()
-        self._submit(partial(function, *args, **kwargs)).add_done_callback(partial(_resolve, job))
+        future = self._submit(partial(function, *args, **kwargs))
+        future.add_done_callback(partial(_resolve, job))
         return job
 
     def submit(self, function: Callable[P, object], *args: P.args, **kwargs: P.kwargs) -> None:
         """Runs ``function`` in the background. A failure is logged."""
-        self._submit(partial(function, *args, **kwargs)).add_done_callback(_log_failure)
+        future = self._submit(partial(function, *args, **kwargs))
+        future.add_done_callback(_log_failure)
 
     def close(self) -> None:
         """Waits for all submitted work, and refuses new work."""
@@ -85,11 +87,10 @@ def _translated(work: Callable[[], T]) -> T:
 
 def _resolve(job: Job[T], done: Future[T]) -> None:
     error = done.exception()
-    deliver = (
-        partial(job.set_result, done.result())
-        if error is None
-        else partial(job.set_exception, error)
-    )
+    if error is None:
+        deliver = partial(job.set_result, done.result())
+    else:
+        deliver = partial(job.set_exception, error)
     try:
         job.get_loop().call_soon_threadsafe(deliver)
     except RuntimeError:

@@ -37,11 +37,10 @@ def is_complete(folder: Path, object_format: ObjectFormat) -> bool:
     """Whether the pack folder exists and the config file has the expected size.
     The size depends on the object format."""
     try:
-        return os.stat(f"{folder}/config").st_size == len(
-            config_of(object_format)
-        ) and os.path.isdir(f"{folder}/objects/pack")
+        config_size = os.stat(f"{folder}/config").st_size
     except FileNotFoundError:
         return False
+    return config_size == len(config_of(object_format)) and os.path.isdir(f"{folder}/objects/pack")
 
 
 def complete(folder: Path, object_format: ObjectFormat) -> None:

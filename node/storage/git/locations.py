@@ -18,8 +18,7 @@ QUARANTINE = ".quarantine"
 STAGE = ".stage"
 TRASH = ".trash"
 HOME = ".git-home"
-"""These private folders cannot clash with an owner's folder, because owner names never begin with a
-dot."""
+"""These private folders cannot clash with an owner's, whose name never begins with a dot."""
 
 REMEMBERED_MAX = 4096
 """The maximum number of repositories with cached counters and names.
@@ -68,10 +67,11 @@ class Locations:
         known = self.spelling.get(key, key)
         if self.find(known) is not None:
             return known
-        found = next(iter(self.namesakes(key)), None)
-        if found is not None:
-            self.spelling[key] = found
-        return found
+        namesakes = self.namesakes(key)
+        if not namesakes:
+            return None
+        self.spelling[key] = namesakes[0]
+        return namesakes[0]
 
     def namesakes(self, key: RepoId) -> list[str]:
         """Returns the on-disk names that equal ``key``, ignoring case.

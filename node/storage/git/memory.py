@@ -55,14 +55,15 @@ class MemoryWatch:
         while True:
             time.sleep(POLL_S)
             with self._lock:
-                running = {
-                    group: process
-                    for process in self._watched
-                    if (group := process.group) is not None
-                }
+                running = {}
+                for process in self._watched:
+                    group = process.group
+                    if group is not None:
+                        running[group] = process
                 self._watched = list(running.values())
                 if not running:
                     return
+
             held = _bytes_of(running)
             together = held.total()
             for group, size in held.most_common():
@@ -105,16 +106,17 @@ def machine_bytes() -> int:
 
 
 def _limit_files() -> Iterator[Path]:
-    """Yields the limits of this process's cgroup and of its ancestors, because the kernel enforces
-    them all.
+    """Yields the limits of this process's cgroup and its ancestors. The kernel enforces them all.
 
     A container may see its own cgroup at the root, whatever path the kernel reports."""
     own: dict[str, str] = {}
     with suppress(OSError):
         for line in os.fsdecode(OWN_CGROUPS.read_bytes()).split("\n"):
             controllers, _, path = line.partition(":")[2].partition(":")
-            own |= dict.fromkeys(controllers.split(",") if path else (), path)
-    # Cgroup v2 and v1.
+            if path:
+                own |= dict.fromkeys(controllers.split(","), path)
+
+    # The first file belongs to cgroup v2, and the second to v1.
     for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
         group = Path(own.get(controller, "").lstrip("/"))
         yield from (CGROUPS / controller / each / name for each in (group, *group.parents))

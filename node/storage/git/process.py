@@ -50,8 +50,7 @@ EXIT_POLL_S = 0.002
 EXEC_WAIT_S = 5.0
 
 SLOWEST_BYTES_PER_S = 100_000
-"""For work on a whole repository, the CPU limit grows by one second per this many bytes of
-packs."""
+"""Work on a whole repository gets one more second of CPU time per this many bytes of packs."""
 
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
@@ -158,7 +157,8 @@ class Git:
         }
         numbered = {"GIT_CONFIG_COUNT": str(len(settings))}
         for number, (key, value) in enumerate(settings.items()):
-            numbered |= {f"GIT_CONFIG_KEY_{number}": key, f"GIT_CONFIG_VALUE_{number}": value}
+            numbered[f"GIT_CONFIG_KEY_{number}"] = key
+            numbered[f"GIT_CONFIG_VALUE_{number}"] = value
         return {**self._environment, **numbered, **extra}
 
     def spawn(
@@ -191,9 +191,9 @@ class Git:
             del self._running[errors]
             errors.close()
             raise
-        spawned = Spawned(
-            process, errors, self.seconds["pre-receive" if binary else args[0]], self._running
-        )
+
+        command = "pre-receive" if binary else args[0]
+        spawned = Spawned(process, errors, self.seconds[command], self._running)
         try:
             _wait_until_owned(process.pid)
             self._limit(process.pid, stored_bytes)
@@ -207,9 +207,8 @@ class Git:
     def reading(self, repository: Path) -> set[object]:
         """Returns the processes that may be reading the repository (K4).
         A process in ``home`` may read any repository."""
-        return {
-            key for key, folder in self._running.copy().items() if folder in (repository, self.home)
-        }
+        running = self._running.copy()
+        return {key for key, folder in running.items() if folder in (repository, self.home)}
 
     async def start(
         self, spawn: Callable[P, "Spawned"], *args: P.args, **kwargs: P.kwargs
@@ -237,12 +236,11 @@ class Git:
         cpu_s = limits.cpu_s_for(stored_bytes)
         if inherited_s != resource.RLIM_INFINITY:  # only root may raise a hard limit
             cpu_s = min(cpu_s, inherited_s - 1)
-        for what, soft, hard in (
-            (resource.RLIMIT_DATA, limits.memory_bytes_max, limits.memory_bytes_max),
-            (resource.RLIMIT_CPU, cpu_s, cpu_s + 1),
-            (resource.RLIMIT_CORE, 0, 0),
-        ):
-            resource.prlimit(pid, what, (soft, hard))
+
+        memory_bytes = limits.memory_bytes_max
+        resource.prlimit(pid, resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
+        resource.prlimit(pid, resource.RLIMIT_CPU, (cpu_s, cpu_s + 1))
+        resource.prlimit(pid, resource.RLIMIT_CORE, (0, 0))
 
 
 def _wait_until_owned(pid: int) -> None:
@@ -291,7 +289,8 @@ class Spawned:
     def kill(self) -> None:
         """Kills the process group.
         ``MemoryWatch`` calls this from its thread; the owner must still call ``end``."""
-        if (group := self.group) is not None:
+        group = self.group
+        if group is not None:
             self.killed = True
             with suppress(ProcessLookupError):
                 os.killpg(group, signal.SIGKILL)
@@ -310,6 +309,7 @@ class Spawned:
                 _await_exit(process.pid, grace_s)
                 os.killpg(process.pid, signal.SIGKILL)
             process.wait()
+
         self._running.pop(self._errors, None)
         began_at = self.began_at
         self.began_at = None
@@ -368,9 +368,8 @@ class GitProcess:
         except BaseException:
             out.close()
             raise
-        return cls(
-            spawned, threads, asyncio.StreamWriter(transport, protocol, None, loop), out, reader
-        )
+        stdin = asyncio.StreamWriter(transport, protocol, None, loop)
+        return cls(spawned, threads, stdin, out, reader)
 
     async def feed(self, chunk: bytes) -> bool:
         """Writes the chunk and waits until the pipe has room.
@@ -427,21 +426,18 @@ class GitProcess:
 def error_line(errors: str) -> str:
     """Returns git's error messages as one line, with local paths removed."""
     lines = [line.removeprefix("remote: ") for line in errors.splitlines()]
-    wanted = [
-        line.partition(": ")[2] for line in lines if line.startswith(("error: ", "fatal: "))
-    ] or lines[-1:]
-    return _PATH.sub(r"\1", "; ".join(dict.fromkeys(line.strip() for line in wanted)))[
-        :REASON_LENGTH_MAX
-    ]
+    error_lines = [line for line in lines if line.startswith(("error: ", "fatal: "))]
+    messages = [line.partition(": ")[2] for line in error_lines] or lines[-1:]
+    distinct = dict.fromkeys(message.strip() for message in messages)
+    without_paths = _PATH.sub(r"\1", "; ".join(distinct))
+    return without_paths[:REASON_LENGTH_MAX]
 
 
 def _await_exit(pid: int, timeout_s: float) -> None:
     """Waits for the process to exit, without reaping it."""
     give_up_at = time.monotonic() + timeout_s
-    while (
-        os.waitid(os.P_PID, pid, os.WEXITED | os.WNOHANG | os.WNOWAIT) is None
-        and time.monotonic() < give_up_at
-    ):
+    options = os.WEXITED | os.WNOHANG | os.WNOWAIT
+    while os.waitid(os.P_PID, pid, options) is None and time.monotonic() < give_up_at:
         time.sleep(EXIT_POLL_S)
 
 
@@ -458,6 +454,7 @@ def find_git() -> tuple[str, str]:
         raise UnsupportedEnvironment(
             f"the git executable {binary} does not run: {error}"
         ) from error
+
     version = version_of(said)
     if version is None or version < VERSION_MIN:
         wanted = ".".join(map(str, VERSION_MIN))

@@ -28,8 +28,7 @@ from node.protocol.model.refs import Ref, RefTable
 from node.storage.files import rewrite_all
 
 LOOSE_UPDATES_MAX = 16
-"""A batch with more updates than this rewrites ``packed-refs``, which writes one file instead of
-many."""
+"""A batch with more updates rewrites ``packed-refs``, which writes one file instead of many."""
 
 COMPONENT_BYTES_MAX = 250
 """The maximum length of a ref name component.
@@ -88,6 +87,7 @@ class RefFiles:
             for ref in changed:
                 self._remove_loose(ref)
             return 0
+
         for ref in deleted:
             self._remove_loose(ref)
         loose = {ref: value for ref, value in changed.items() if value is not None}
@@ -101,7 +101,8 @@ class RefFiles:
         self._write_packed(table)
         for folder, folders, files in os.walk(self._folder / "refs", topdown=False):
             here = Path(folder)
-            for name in [*files, *(name for name in folders if (here / name).is_symlink())]:
+            links = [name for name in folders if (here / name).is_symlink()]
+            for name in files + links:
                 (here / name).unlink()
                 self._touched.entry(here / name)
             if here.parent != self._folder and here.parent != self._folder / "refs":
@@ -127,14 +128,14 @@ class RefFiles:
         return any(b" " + ref.encode() + b"\n" in packed for ref in refs)
 
     def _write_packed(self, table: Mapping[RefName, Ref]) -> None:
-        refs = {
-            DulwichRef(ref.encode()): ObjectID(value.oid.encode()) for ref, value in table.items()
-        }
-        peeled = {
-            DulwichRef(ref.encode()): ObjectID(v.peeled.encode())
-            for ref, v in table.items()
-            if v.peeled
-        }
+        refs = {}
+        peeled = {}
+        for ref, value in table.items():
+            name = DulwichRef(ref.encode())
+            refs[name] = ObjectID(value.oid.encode())
+            if value.peeled:
+                peeled[name] = ObjectID(value.peeled.encode())
+
         file = BytesIO()
         write_packed_refs(file, refs, peeled)
         # The header promises git that every annotated tag has its peeled value, and that the refs
@@ -176,6 +177,7 @@ class RefFiles:
         except IsADirectoryError:
             return
         self._touched.entry(path)
+
         namespace = self._folder / "refs"
         for parent in path.parents:
             if parent.parent == namespace or os.listdir(parent):

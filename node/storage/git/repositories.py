@@ -75,6 +75,7 @@ class Repositories:
             if changes[0].kind is ChangeKind.DELETE:
                 self._remove(after.name)
                 return
+
             folder = self._ensure(after)
             touched = self.writes.touched_of(after.name)
             packs = [pack for change in changes for pack in change.packs]
@@ -86,18 +87,23 @@ class Repositories:
             if early:
                 self.writes.early[after.name] = early
             self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
-            requests = (request for change in changes for request in change.requests)
-            refs = after.refs.resident
+
             files = RefFiles(folder, touched)
-            names = (update.ref for request in requests for update in request.updates)
-            changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
-            may_hold_list = refs is not after.refs and after.name not in self._shortened
-            loose = self._loose[after.name] = self._loose.get(after.name, 0) + files.update(
-                changed, refs
-            )
-            if loose > LOOSE_REFS_MAX or may_hold_list:
-                self._replace_refs(files, after)
+            self._update_refs(files, changes, after)
             files.point_head(after.head)
+
+    def _update_refs(self, files: RefFiles, changes: Sequence[Change], after: Register) -> None:
+        refs = after.refs.resident
+        requests = (request for change in changes for request in change.requests)
+        names = (update.ref for request in requests for update in request.updates)
+        changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
+        may_hold_list = refs is not after.refs and after.name not in self._shortened
+
+        loose = self._loose.get(after.name, 0)
+        loose += files.update(changed, refs)
+        self._loose[after.name] = loose
+        if loose > LOOSE_REFS_MAX or may_hold_list:
+            self._replace_refs(files, after)
 
     def write_objects(self, register: Register, packs: Sequence[PackRef], sources: Sources) -> None:
         with self.writes.writing(register.name):
@@ -113,20 +119,18 @@ class Repositories:
             name = self.locations.spelled(register.repository)
             if name is None:
                 return
+
             folder = self.locations.need(name)
             touched = self.writes.touched_of(name)
-            if name != register.name or not any(
-                holds(pack_base(folder, it.pack), it.pack) for it in register.packs.values()
-            ):
+            if name != register.name or not _holds_a_listed_pack(folder, register):
                 self._remove(name)
                 self.writes.touched_of(register.name).entry(folder)
                 return
             packs = folder / "objects" / "pack"
             if any(path.stem not in register.packs for path in packs.glob("pack-*")):
                 # Remove the multi-pack index first, then the index of each pack.
-                for path in sorted(
-                    packs.iterdir(), key=lambda path: (path.suffix == ".pack", path.name)
-                ):
+                paths = sorted(packs.iterdir(), key=lambda it: (it.suffix == ".pack", it.name))
+                for path in paths:
                     if path.stem not in register.packs:
                         path.unlink()
                         touched.entry(path)
@@ -151,7 +155,8 @@ class Repositories:
         """Rewrites those ``packs`` whose files are incomplete.
         After a power cut, a file may exist without its content (F4)."""
         with self.writes.writing(name):
-            if (folder := self.locations.find(name)) is None:
+            folder = self.locations.find(name)
+            if folder is None:
                 return
             for pack, inline in packs:
                 base = pack_base(folder, pack)
@@ -185,7 +190,10 @@ class Repositories:
         refs = register.refs
         files.replace(refs.resident)
         self._loose[register.name] = 0
-        (self._shortened.discard if refs.resident is refs else self._shortened.add)(register.name)
+        if refs.resident is refs:
+            self._shortened.discard(register.name)
+        else:
+            self._shortened.add(register.name)
 
     def rewrite(self, register: Register) -> None:
         """Like ``write_refs``, but also replaces paths that disk damage has turned into the wrong
@@ -203,7 +211,8 @@ class Repositories:
                 touched.file(folder / "config")
                 remove_foreign(folder, touched)
                 touched.paths |= {here for here, _, _ in os.walk(folder)}
-            self._show(self._ensure(register), register, touched)
+            folder = self._ensure(register)
+            self._show(folder, register, touched)
 
     def restore_pack(self, name: str, pack: PackRef, stage: Path) -> None:
         """Replaces the pack's files with the staged ones. The caller calls ``sync``."""
@@ -235,6 +244,7 @@ class Repositories:
                 complete(found, register.object_format)
                 touch_all(found, touched)
             return found
+
         path = self.locations.path(name)
         if not path.parent.is_dir():
             path.parent.mkdir(exist_ok=True)
@@ -271,8 +281,7 @@ class Repositories:
 
     @contextmanager
     def alone(self, name: str) -> Iterator[Path | None]:
-        """Takes the repository's write lock, and yields the repository's folder, or ``None`` if
-        there is none."""
+        """Takes the repository's write lock, and yields its folder, or ``None`` if it has none."""
         with self.writes.lock(name):
             self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
             yield self.locations.find(name)
@@ -284,18 +293,24 @@ class Repositories:
 
     def empty_trash(self) -> int:
         """Removes deleted repositories from the disk. Returns how many were removed."""
-        count = 0
         trash = self._data_dir / TRASH
-        for folder in trash.iterdir() if trash.is_dir() else ():
+        if not trash.is_dir():
+            return 0
+        count = 0
+        for folder in trash.iterdir():
             shutil.rmtree(folder, ignore_errors=True)
             count += 1
         return count
 
     def added_enough_packs(self, name: str, many: int) -> bool:
-        """Returns whether at least the given number of packs were added since this method last
-        returned true."""
+        """Whether at least ``many`` packs were added since this method last returned true."""
         with self.writes.lock(name):
-            came = self._packs.get(name, 0) >= many
-            if came:
+            enough = self._packs.get(name, 0) >= many
+            if enough:
                 self._packs[name] = 0
-            return came
+            return enough
+
+
+def _holds_a_listed_pack(folder: Path, register: Register) -> bool:
+    packs = (listed.pack for listed in register.packs.values())
+    return any(holds(pack_base(folder, pack), pack) for pack in packs)

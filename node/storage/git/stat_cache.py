@@ -114,11 +114,11 @@ class StatCache:
             files = list((dict.fromkeys(ALWAYS, GONE) | stat_entry.files).items())
             written = stat_entry.written
         base = f"{folder}{os.sep}"
-        touched = {
-            file: now
-            for file, known in files
-            if (now := signature(base + file)) != known and file != written
-        }
+        touched = {}
+        for file, known in files:
+            current = signature(base + file)
+            if current != known and file != written:
+                touched[file] = current
         return Suspicion(not stat_entry.proved, touched, len(files))
 
     def trust(self, name: str, folder: Path, suspicion: Suspicion) -> None:

@@ -1,9 +1,9 @@
 """Implements ``ports.ObjectStore`` on this node's disk, as a thin layer over repositories,
 quarantine and stage.
 
-    DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads     repositories.py, refs.py, multi_pack_index.py
-    DATA_DIR/.quarantine/{txn}/     packs being received and validated         quarantine.py, pack_validator.py, index_pack.py
-    DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied     stage.py
+    DATA_DIR/{owner}/{repo}.git     bare repositories that stock git reads     repositories.py
+    DATA_DIR/.quarantine/{txn}/     packs being received and validated         receive/
+    DATA_DIR/.stage/{sha256}.pack   large packs of changes not yet applied     packs/stage.py
     DATA_DIR/.lfs/                  large files of all repositories            ../lfs/disk.py
     DATA_DIR/.trash/                deleted repositories, until they are removed
     DATA_DIR/.git-home/             the empty home and git directory of index-pack
@@ -65,6 +65,7 @@ class DiskObjects:
         self._make_folders()
         own = (QUARANTINE, STAGE, TRASH, *(f"{HOME}/{part}" for part in HOME_PARTS))
         self._own = [f"{self._data_dir}/{name}" for name in own]
+
         self._closed = False
         self._usage = shutil.disk_usage(self._data_dir)
         self._free_at = time.monotonic()
@@ -76,6 +77,7 @@ class DiskObjects:
         self._shared = IntakeTurns(
             self._data_dir / QUARANTINE, self._git, self._stage, self._spare_bytes
         )
+
         self.repacker = DiskRepacker(
             self._data_dir / QUARANTINE, self._git, self._repositories, self._stage
         )
@@ -83,11 +85,8 @@ class DiskObjects:
             self._data_dir, self._data_dir / RESCUED / "large-files", self._spare_bytes
         )
         self._obsolete_packs = DiskObsoletePacks(self._git, self._repositories, self._stage)
-        self.obsolete_packs = (
-            self._obsolete_packs
-            if (version_of(f"git version {self._git.version}") or ()) >= GIT_VERSION_MIN
-            else None
-        )
+        git_version = version_of(f"git version {self._git.version}") or ()
+        self.obsolete_packs = self._obsolete_packs if git_version >= GIT_VERSION_MIN else None
         self.reader = DiskReader(self._git, self._repositories, self._stage)
         self.checker = DiskChecker(self._git, self._repositories, self._obsolete_packs)
         self.cleanup = DiskCleanup(self._threads, self._repositories, self._stage)
@@ -133,13 +132,13 @@ class DiskObjects:
         path = self.path(str(repository))
         intake = Intake(
             self._shared,
-            path,
-            object_format,
-            txn,
-            shallow,
-            write_out,
-            source_bytes,
-            inline_bytes_max,
+            repository=path,
+            object_format=object_format,
+            txn=txn,
+            shallow=shallow,
+            write_out=write_out,
+            source_bytes=source_bytes,
+            inline_bytes_max=inline_bytes_max,
         )
         return await intake.receive(head, rest, urgent=urgent)
 
@@ -151,7 +150,7 @@ class DiskObjects:
         # after it was found.
         self._stage.hold(change, change.packs)
         absent = await self._threads.run(self._absent, change, large) if large else ()
-        # Not run on errors: an earlier vote may need the reserved packs.
+        # An error must skip this step, because an earlier vote may need the reserved packs.
         self._stage.release_absent(change, absent)
         return absent
 
@@ -163,13 +162,10 @@ class DiskObjects:
         leaving = self._stage.leaving
         going = leaving.names if leaving and leaving.repository == name else frozenset()
         unstaged = (pack for pack in packs if not self._stage.has(pack))
-        return tuple(
-            pack
-            for pack in unstaged
-            if not name
-            or pack.name in going
-            or not self._repositories.locations.has_pack(name, pack)
-        )
+        if not name:
+            return tuple(unstaged)
+        has_pack = self._repositories.locations.has_pack
+        return tuple(pack for pack in unstaged if pack.name in going or not has_pack(name, pack))
 
     async def stage_inline(
         self, packs: Iterable[tuple[PackRef, InlinePack]], *, own: bool = False
@@ -177,9 +173,12 @@ class DiskObjects:
         await self._stage.add_small(list(packs), own=own)
 
     def inline(self, packs: Iterable[PackRef]) -> tuple[InlinePack, ...]:
-        return tuple(
-            [inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None]
-        )
+        found = []
+        for pack in packs:
+            inline = self._stage.small.get(pack.sha256)
+            if inline is not None:
+                found.append(inline)
+        return tuple(found)
 
     def at_hand(
         self, change: Change, along: Sequence[InlinePack] = ()
@@ -215,15 +214,16 @@ class DiskObjects:
     ) -> None:
         named = [pack for change in changes for pack in change.packs]
         small = {inline.sha256: inline for inline in (*self.inline(named), *packs)}
-        for request in [
-            request for change in changes for request in change.requests if request.parent
-        ]:
-            for pack in await self._threads.run(list, filter(self._stage.has, request.packs)):
+        forks = [request for change in changes for request in change.requests if request.parent]
+        for fork in forks:
+            # The filter is lazy, so it reads the disk in the thread.
+            for pack in await self._threads.run(list, filter(self._stage.has, fork.packs)):
                 small.pop(pack.sha256, None)  # a fork hard-links even its small packs
+
         sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.apply, changes, after, sources)
         self._stage.release(*changes)
-        # Includes packs reserved for a promise.
+        # This includes the packs that were reserved for a promise.
         self._stage.release_up_to(after.repository, after.position.version)
         if changes[-1].kind is ChangeKind.DELETE:
             self._threads.submit(self._repositories.empty_trash)
@@ -231,10 +231,8 @@ class DiskObjects:
     async def write_objects(
         self, register: Register, needs: Needs, packs: Sequence[InlinePack]
     ) -> None:
-        sources = Sources(
-            {inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)},
-            self._stage.folder,
-        )
+        small = {inline.sha256: inline for inline in (*self.inline(needs.packs), *packs)}
+        sources = Sources(small, self._stage.folder)
         await self._threads.finish(self._repositories.write_objects, register, needs.packs, sources)
         self._stage.release(needs)
 

@@ -20,9 +20,10 @@ from node.storage.git.stat_cache import StatCache
 
 LOCKS = 64
 
-SYNCS_MAX, SYNCS_EACH = 32, 8
-"""The maximum number of sync threads, and the files per thread.
-Syncing 2,000 files took 0.46 s on 8 threads, 0.24 s on 32."""
+SYNCS_MAX = 32
+"""The maximum number of sync threads. 2,000 files took 0.46 s on 8 threads, and 0.24 s on 32."""
+SYNCS_EACH = 8
+"""The number of files per sync thread."""
 
 
 class WriteTracker:
@@ -35,13 +36,11 @@ class WriteTracker:
         self._touched: dict[str, Touched] = {}
         self.stat_cache = StatCache()
         self.early: dict[str, set[Digest]] = {}
-        """Packs that ``Repositories.write_small_packs`` has already written, so that ``apply`` can
-        skip them."""
+        """Packs that ``Repositories.write_small_packs`` has written, and ``apply`` can skip."""
 
     @contextmanager
     def writing(self, name: str) -> Iterator[None]:
-        """Admits one writer at a time, and afterwards records the written files in the stat
-        cache."""
+        """Admits one writer at a time, and then records the written files in the stat cache."""
         with self.lock(name):
             try:
                 yield
@@ -67,11 +66,11 @@ class WriteTracker:
         return self._touched.setdefault(name, Touched())
 
     def removed(self, name: str) -> None:
-        """Records that the repository's folder is gone, so only its parent folder still needs a
-        sync."""
+        """Records that the repository's folder is gone, so only its parent still needs a sync."""
         self.early.pop(name, None)
         self.stat_cache.forget(name)
-        touched = self._touched[name] = Touched()
+        touched = Touched()
+        self._touched[name] = touched
         touched.entry(self._locations.path(name))
 
     def sync(self, name: str) -> None:
@@ -82,7 +81,7 @@ class WriteTracker:
             with self.lock(name):
                 touched = self._touched.pop(name, Touched())
             try:
-                # Files before their folders.
+                # Longer paths come first, so that files precede their folders.
                 _fsync_all(sorted(touched.paths, key=len, reverse=True))
             except OSError:
                 with self.lock(name):
@@ -119,7 +118,8 @@ def _fsync_all(paths: Sequence[str]) -> None:
         _fsync_each(paths)
         return
     with ThreadPoolExecutor(threads, "fsync") as pool:
-        for _ in pool.map(_fsync_each, (paths[first::threads] for first in range(threads))):
+        shares = (paths[first::threads] for first in range(threads))
+        for _ in pool.map(_fsync_each, shares):
             pass  # raises the exception of a failed fsync
 
 

@@ -71,9 +71,11 @@ class S3Bucket:
             async with self._request(
                 "PUT", self._key(_MISMATCH), _MISMATCH, b"1", expected=(200, 400)
             ) as answer:
-                # Says nothing about checksums.
-                if answer.status == 400 and (code := await _code(answer)) in REFUSALS:
-                    raise self._refusal(answer, code)
+                if answer.status == 400:
+                    code = await _code(answer)
+                    if code in REFUSALS:
+                        # Such a refusal says nothing about checksums.
+                        raise self._refusal(answer, code)
                 self.verifies = answer.status == 400
             await self._read_probe()
         except BucketFailed as error:
@@ -219,14 +221,13 @@ class S3Bucket:
         headers = {"X-Amz-Content-SHA256": file.sha256 if file else _NOTHING, **(more or {})}
         if file:
             headers["X-Amz-Checksum-SHA256"] = b64encode(bytes.fromhex(file.sha256)).decode()
-        SigV4Auth(await self._credentials.current(), "s3", self._region).add_auth(
-            request := AWSRequest(method, url, headers)
-        )
-        sent = {
-            **request.headers,
-            "Accept-Encoding": "identity",
-            **({"Content-Length": str(file.size_bytes)} if file else {}),
-        }
+        credentials = await self._credentials.current()
+        request = AWSRequest(method, url, headers)
+        SigV4Auth(credentials, "s3", self._region).add_auth(request)
+        sent = {**request.headers, "Accept-Encoding": "identity"}
+        if file:
+            sent["Content-Length"] = str(file.size_bytes)
+
         if self._session is None:  # the session must be created inside the event loop that uses it
             timeout = aiohttp.ClientTimeout(
                 connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S
@@ -286,6 +287,9 @@ async def _code(answer: aiohttp.ClientResponse) -> str:
 
 async def _text(answer: aiohttp.ClientResponse) -> bytes:
     text = bytearray()
-    while len(text) < ANSWER_BYTES_MAX and (piece := await answer.content.read(PIECE_BYTES)):
+    while len(text) < ANSWER_BYTES_MAX:
+        piece = await answer.content.read(PIECE_BYTES)
+        if not piece:
+            break
         text += piece
     return bytes(text)

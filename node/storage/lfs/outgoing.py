@@ -66,7 +66,8 @@ class OutgoingFile:
 
     async def _piece(self, at: int, left: int) -> bytes | Stored:
         assert self._opened is not None
-        if is_cached(self._opened.fileno(), at, size := min(STORED_BYTES, left)):
+        size = min(STORED_BYTES, left)
+        if is_cached(self._opened.fileno(), at, size):
             return Stored(self._opened, at, size)
         return await self._threads.finish(self._read, at, min(PIECE_BYTES, left))
 

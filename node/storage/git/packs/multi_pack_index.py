@@ -40,35 +40,32 @@ def write_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()
     if bitmap_of(folder):
         return ""
     environment = git.environment({}, {"GIT_DIR": str(folder)})
-    files = os.listdir(folder / "objects" / "pack") if left_out else ()
-    lines = "".join(
-        f"{file}\n"
-        for file in files
-        if file.endswith(".idx") and file.removesuffix(".idx") not in left_out
-    )
-    arguments = [
-        "multi-pack-index",
-        "write",
-        "--no-progress",
-        *(["--stdin-packs"] if left_out else []),
-    ]
+    arguments = ["multi-pack-index", "write", "--no-progress"]
+    lines = ""
+    if left_out:
+        arguments.append("--stdin-packs")
+        lines = "".join(
+            f"{file}\n"
+            for file in os.listdir(folder / "objects" / "pack")
+            if file.endswith(".idx") and file.removesuffix(".idx") not in left_out
+        )
+
     spawned = git.spawn(arguments, environment, folder)
     try:
         spawned.process.communicate(lines.encode())
         code, errors = spawned.wait()
     finally:
         spawned.end()
-    return (
-        f"multi-pack-index write ended with {code}: {errors.strip()[-ERROR_CHARS_MAX:]}"
-        if code
-        else ""
-    )
+    if code:
+        return f"multi-pack-index write ended with {code}: {errors.strip()[-ERROR_CHARS_MAX:]}"
+    return ""
 
 
 def rewrite_index(git: Git, folder: Path, left_out: AbstractSet[str] = frozenset()) -> str:
     """Rewrites an existing index from scratch, because the old file may be damaged.
     Runs in a worker thread."""
-    return write_index(git, folder, left_out) if drop_index(folder) else ""
+    existed = drop_index(folder)
+    return write_index(git, folder, left_out) if existed else ""
 
 
 def drop_index(folder: Path) -> bool:
@@ -90,8 +87,11 @@ def bitmap_of(folder: Path) -> Path | None:
     """Returns the path of the current index's bitmap, if it has one."""
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
-            file.seek(max(os.fstat(file.fileno()).st_size - _format_in_header(file).oid_bytes, 0))
-            path = folder / f"{INDEX_OVER_PACKS}-{file.read().hex()}.bitmap"
+            size = os.fstat(file.fileno()).st_size
+            trailer_at = size - _format_in_header(file).oid_bytes
+            file.seek(max(trailer_at, 0))
+            checksum = file.read().hex()
+            path = folder / f"{INDEX_OVER_PACKS}-{checksum}.bitmap"
     except FileNotFoundError:
         return None
     return path if path.is_file() else None
@@ -124,12 +124,8 @@ def named_in_index(folder: Path) -> set[str]:
     try:
         with (folder / INDEX_OVER_PACKS).open("rb") as file:
             (count,) = struct.unpack(">8xL", file.read(12))
-            return {
-                name.decode()
-                for name in _PACK.findall(
-                    file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX))
-                )
-            }
+            beginning = file.read(min(1024 + NAME_BYTES_MAX * count, NAMES_BYTES_MAX))
+            return {name.decode() for name in _PACK.findall(beginning)}
     except (FileNotFoundError, struct.error):
         return set()
 

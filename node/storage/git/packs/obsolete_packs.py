@@ -78,8 +78,13 @@ class DiskObsoletePacks:
             )
 
     async def wait_for_readers(self, name: str) -> None:
-        earlier = self._git.reading(self._repositories.locations.path(name))
-        while earlier := earlier & self._git.reading(self._repositories.locations.path(name)):  # noqa: ASYNC110  (threads end them)
+        locations = self._repositories.locations
+        earlier = self._git.reading(locations.path(name))
+        while True:
+            earlier = earlier & self._git.reading(locations.path(name))
+            if not earlier:
+                return
+            # Threads end these processes, so there is no event to wait for.
             await asyncio.sleep(POLL_S)
 
     async def remove(
@@ -97,7 +102,8 @@ class DiskObsoletePacks:
                     return 0, 0
                 held = self._stage.held_names(on_disk.repository, on_disk.position.version)
                 going = frozenset(hide | delete).difference(staying, held)
-                self._stage.leaving = leaving = Leaving(name, going, set())
+                leaving = Leaving(name, going, set())
+                self._stage.leaving = leaving
                 return await self._threads.finish(self._remove, leaving, hide)
             finally:
                 self._stage.leaving = None
@@ -118,9 +124,9 @@ class DiskObsoletePacks:
                     gone.add(f"{base}.idx")
                     _hide(base)
                 elif not os.path.lexists(f"{base}.idx"):
-                    # Keep the pack if a push has restored its index.
-                    count = count + 1
-                    freed = freed + _delete(base, gone)
+                    # No push has restored the pack's index in the meantime.
+                    count += 1
+                    freed += _delete(base, gone)
         fsync(folder / "objects" / "pack")
         return count, freed
 
@@ -129,8 +135,12 @@ class DiskObsoletePacks:
 
     def _drop_torn(self, name: str, pack_names: Collection[str]) -> None:
         folder = self._repositories.locations.find(name)
-        if folder is None or not (packs := folder / "objects" / "pack").is_dir():
+        if folder is None:
             return
+        packs = folder / "objects" / "pack"
+        if not packs.is_dir():
+            return
+
         with self._repositories.writes.removing(name) as gone:
             indexed = named_in_index(folder)
             torn = {
@@ -152,8 +162,10 @@ def _survey(packs: Path) -> PackFiles:
     hidden_s: dict[str, float] = {}
     now = time.time()
     for pack in {file.partition(".")[0] for file in files} - shown:
-        last = next((pack + suffix for suffix in (HIDDEN, ".pack") if pack + suffix in files), None)
-        if last is not None:
+        last = pack + HIDDEN
+        if last not in files:
+            last = f"{pack}.pack"
+        if last in files:
             with suppress(FileNotFoundError):
                 found = os.lstat(f"{packs}/{last}")
                 since = found.st_mtime if last.endswith(HIDDEN) else found.st_ctime
@@ -176,13 +188,15 @@ def _touch(path: str) -> None:
     try:
         os.utime(path)
     except PermissionError:
-        os.replace(shutil.copyfile(path, f"{path}.lock"), path)
+        copy = shutil.copyfile(path, f"{path}.lock")
+        os.replace(copy, path)
 
 
 def _delete(base: str, gone: set[str]) -> int:
     """Deletes the pack's files and returns the bytes freed."""
     freed = 0
-    for path in (base + suffix for suffix in _SUFFIXES):
+    for suffix in _SUFFIXES:
+        path = base + suffix
         with suppress(FileNotFoundError):
             freed += os.lstat(path).st_size
             gone.add(path)

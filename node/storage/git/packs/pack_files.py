@@ -35,8 +35,7 @@ def pack_base(repository: Path, pack: PackRef) -> str:
 
 
 def holds(base: str | Path, pack: PackRef) -> bool:
-    """Returns whether the ``.pack`` and ``.idx`` files at ``base`` exist and have their full
-    size."""
+    """Whether the ``.pack`` and ``.idx`` files at ``base`` exist and have their full size."""
     return _size(base, ".pack") == pack.size_bytes and _size(base, ".idx") == pack.index_size_bytes
 
 
@@ -76,10 +75,12 @@ def add_pack(
     base = pack_base(folder, pack)
     small = sources.small.get(pack.sha256)
     here = (written or small is None) and holds(base, pack)
-    if not here and small is not None:
-        write_small(base, small)
-    elif not here:
-        link_staged(base, pack, sources.stage)
+    if not here:
+        if small is not None:
+            write_small(base, small)
+        else:
+            link_staged(base, pack, sources.stage)
+
     for suffix in (".pack", ".idx"):
         touched.file(base + suffix, written=not here)
     if os.access(base + HIDDEN, os.F_OK):  # the pack was obsolete, and has been pushed again (K4)
@@ -88,10 +89,10 @@ def add_pack(
 
 
 def write_small(base: str, pack: InlinePack) -> None:
+    folder = base.rpartition("/")[0]
     for suffix, content in ((".pack", pack.pack), (".idx", pack.index)):
-        rewrite_all(
-            base + suffix, f"{base.rpartition('/')[0]}/tmp_{os.urandom(8).hex()}", content, 0o444
-        )
+        temporary = f"{folder}/tmp_{os.urandom(8).hex()}"
+        rewrite_all(base + suffix, temporary, content, 0o444)
 
 
 def link_staged(base: str, pack: PackRef, stage: Path) -> None:

@@ -37,8 +37,7 @@ from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 EXPANSION_MAX = 16
 """The maximum ratio of a delta's target size to its source size."""
 EXPANSION_FREE_BYTES = 32 * 1024**2
-"""A delta is exempt from ``EXPANSION_MAX`` if the object that it produces is no larger than
-this."""
+"""A delta is exempt from ``EXPANSION_MAX`` if its target is no larger than this."""
 TAG_BYTES_MAX = 1024**2
 COMMITS_MAX = 64
 """``scan`` returns the parents of at most this many commits."""
@@ -56,11 +55,12 @@ _DELTA_HEADER_BYTES_MAX = 20
 """The header limit fits two 64-bit sizes.
 Without a limit, decoding a very long number would take quadratic time."""
 _ENTRY_BYTES_MAX = 12 + max(each.oid_bytes for each in ObjectFormat)
-"""The maximum size of an entry's header, which contains its type, its size and the position of its
-delta source."""
+"""The maximum size of an entry's header: its type, its size and its delta source's position."""
 _PIECE_BYTES = 4096
 _NAMES_AT = 8 + 256 * 4
 """The offset of the object names in an index. They follow the magic number and the 256 counts."""
+_LARGE_OFFSET = 1 << 31
+"""If an offset has this bit, its other bits are a position in the table of 64-bit offsets."""
 
 
 class EntryKind(IntEnum):
@@ -99,10 +99,11 @@ def entry_at(data: bytes, offset: int, object_format: ObjectFormat) -> PackEntry
         while byte & 128:
             byte = data[at]
             size |= (byte & 127) << shift
-            shift = shift + 7
-            at = at + 1
+            shift += 7
+            at += 1
             if shift > 63:
                 raise MalformedPack("entry size overflows")
+
         if kind == EntryKind.OFS_DELTA:
             distance, at = _distance(data, at)
             return PackEntry(EntryKind.OFS_DELTA, size, at, offset - distance)
@@ -141,8 +142,8 @@ def delta_sizes(head: bytes) -> tuple[int, int]:
             while more:
                 byte = head[at]
                 size |= (byte & 127) << shift
-                shift = shift + 7
-                at = at + 1
+                shift += 7
+                at += 1
                 more = bool(byte & 128)
             sizes.append(size)
     except IndexError as error:
@@ -175,6 +176,7 @@ def _scan(pack: bytes, object_format: ObjectFormat, inflated_bytes_max: int) -> 
     magic, _version, count = _HEADER.unpack_from(pack)
     if magic != b"PACK":
         raise MalformedPack("no pack")
+
     total = 0
     at = _HEADER.size
     parents = dict[Oid, tuple[Oid, ...]]()
@@ -207,7 +209,11 @@ def _parents(commit: bytes, object_format: ObjectFormat) -> Parents:
     Like git, it reads only the parent lines that directly follow the tree line."""
     oid = object_format.oid_of(b"commit", commit)
     found = _PARENTS.match(commit)
-    return {oid: tuple(map(Oid, found[1].decode().split()[1::2]))} if found else {}
+    if not found:
+        return {}
+    # Each line has two words: "parent" and an object ID.
+    words = found[1].decode().split()
+    return {oid: tuple(map(Oid, words[1::2]))}
 
 
 def _bound(total: int, most: int) -> None:
@@ -227,7 +233,8 @@ def _inflate(pack: bytes, entry: PackEntry) -> tuple[bytes, int]:
         rest = stream.unconsumed_tail
         head = head or out
         size += len(out)
-        if size > entry.size or (not out and not rest and not stream.eof):
+        truncated = not (out or rest or stream.eof)
+        if size > entry.size or truncated:
             raise MalformedPack("bad zlib stream")
     if size != entry.size:
         raise MalformedPack("object size does not match its header")
@@ -316,12 +323,11 @@ def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[b
     pack = _sums(pack_pieces, ref.object_format)
     index = _sums(index_pieces, ref.object_format)
     hash_bytes = ref.object_format.oid_bytes
-    for what, found, wanted in (
-        ("pack", pack, (ref.size_bytes, ref.sha256)),
-        ("index", index, (ref.index_size_bytes, ref.index_sha256)),
-    ):
-        if (found.size, found.sha256) != wanted:
-            raise PackRefused(f"{ref.name}: checksum of the {what} does not match")
+    if pack.size != ref.size_bytes or pack.sha256 != ref.sha256:
+        raise PackRefused(f"{ref.name}: checksum of the pack does not match")
+    if index.size != ref.index_size_bytes or index.sha256 != ref.index_sha256:
+        raise PackRefused(f"{ref.name}: checksum of the index does not match")
+
     trailer = pack.tail[-hash_bytes:]
     if trailer != pack.body or trailer.hex() != ref.name.removeprefix("pack-"):
         raise PackRefused(f"{ref.name}: the pack's trailer checksum does not match")
@@ -371,26 +377,30 @@ class Pack:
             name = _exactly(self._index, _NAMES_AT + middle * self._oid_bytes, self._oid_bytes)
             if name == wanted:
                 return self._offset(middle)
-            low, high = (middle + 1, high) if name < wanted else (low, middle)
+            if name < wanted:
+                low = middle + 1
+            else:
+                high = middle
         return None
 
     def names(self, first: int, end: int) -> bytes:
         """Returns the concatenated object names whose first byte is in ``range(first, end)``."""
         low = self._before[first]
         high = self._before[min(end, 256)]
-        return _exactly(
-            self._index, _NAMES_AT + low * self._oid_bytes, (high - low) * self._oid_bytes
-        )
+        at = _NAMES_AT + low * self._oid_bytes
+        return _exactly(self._index, at, (high - low) * self._oid_bytes)
 
     def _offset(self, number: int) -> int:
-        offsets = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)
-        offset = int(
-            _WORD.unpack(_exactly(self._index, offsets + number * _WORD.size, _WORD.size))[0]
-        )
-        if offset & 1 << 31:
-            at = offsets + len(self) * _WORD.size + (offset ^ 1 << 31) * _LONG.size
-            return int(_LONG.unpack(_exactly(self._index, at, _LONG.size))[0])
+        offsets_at = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)
+        offset = self._read_number(_WORD, offsets_at, number)
+        if offset & _LARGE_OFFSET:
+            large_offsets_at = offsets_at + len(self) * _WORD.size
+            return self._read_number(_LONG, large_offsets_at, offset ^ _LARGE_OFFSET)
         return offset
+
+    def _read_number(self, layout: struct.Struct, table_at: int, position: int) -> int:
+        packed = _exactly(self._index, table_at + position * layout.size, layout.size)
+        return int(layout.unpack(packed)[0])
 
     def kind(self, oid: Oid) -> EntryKind | None:
         """Returns the object's type, reading only headers.
@@ -407,12 +417,10 @@ class Pack:
         """Returns the object that this tag points to.
         Raises ``MalformedPack`` if the tag is damaged or far too large."""
         line = self._text(self.offset(oid)).partition(b"\n")[0]
-        if (
-            not line.startswith(b"object ")
-            or len(line) != len(b"object ") + self._format.oid_digits
-        ):
+        keyword, _, target = line.partition(b" ")
+        if keyword != b"object" or len(target) != self._format.oid_digits:
             raise MalformedPack("no tag")
-        return Oid(line[7:].decode("ascii"))
+        return Oid(target.decode("ascii"))
 
     def content(self, oid: Oid) -> bytes:
         """Returns the content of an object that is no larger than ``TAG_BYTES_MAX``."""
@@ -439,11 +447,10 @@ class Pack:
         text = b""
         at = entry.data_at
         try:
-            while (
-                not stream.eof
-                and len(text) <= entry.size
-                and (piece := os.pread(self._data, _PIECE_BYTES, at))
-            ):
+            while not stream.eof and len(text) <= entry.size:
+                piece = os.pread(self._data, _PIECE_BYTES, at)
+                if not piece:
+                    break
                 text += stream.decompress(piece, entry.size + 1 - len(text))
                 at += len(piece) - len(stream.unconsumed_tail)
         except zlib.error as error:

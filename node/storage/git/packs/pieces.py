@@ -30,12 +30,9 @@ def unreachable_in(scratch: ScratchRepository, base: str, roots: Collection[Oid]
     repository."""
 
     def count(tips: Iterable[str]) -> int:
-        return int(
-            scratch.read(
-                ["rev-list", "--objects", "--count", "--stdin"], lambda output: output.read(), tips
-            )
-            or 0
-        )
+        arguments = ["rev-list", "--objects", "--count", "--stdin"]
+        counted = scratch.read(arguments, lambda output: output.read(), tips)
+        return int(counted or 0)
 
     names = (
         name.hex() for first in range(256) for (name,) in _names(base, first, scratch.object_format)
@@ -79,9 +76,8 @@ def next_piece(
         return chain(wanted, (f"^{oid}" for oid in chain(known, held)))
 
     def size(*wanted: Oid) -> int:
-        return int(
-            scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions(wanted))
-        )
+        arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
+        return int(scratch.git(arguments, revisions(wanted)))
 
     while True:
         alternates.write_bytes(of_source + of_target)
@@ -92,19 +88,17 @@ def next_piece(
             ["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips)
         )
         alternates.write_bytes(of_target)
-        lines = scratch.git(
-            ["cat-file", "--buffer", "--batch-check=%(objectname)"], commits
-        ).splitlines()
-        present = {Oid(line) for line in lines if " " not in line}
+        listing = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits)
+        present = {Oid(line) for line in listing.splitlines() if " " not in line}
         if not present:
             break
         held |= present
+
     alternates.write_bytes(of_source + of_target)
     if len(commits) < 2:
         return NextPiece(None, held, left_bytes)
-    return NextPiece(
-        commits[max(bisect_right(commits, bytes_max, key=size) - 1, 0)], held, left_bytes
-    )
+    last_that_fits = bisect_right(commits, bytes_max, key=size) - 1
+    return NextPiece(commits[max(last_that_fits, 0)], held, left_bytes)
 
 
 def _sampled(output: IO[bytes]) -> list[Oid]:

@@ -64,9 +64,8 @@ class DiskRepacker:
         self._turn = asyncio.Lock()
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
-        return await self._make(
-            name, packs, "--stdin-packs", [f"{pack.name}.pack" for pack in packs]
-        )
+        files = [f"{pack.name}.pack" for pack in packs]
+        return await self._make(name, packs, "--stdin-packs", files)
 
     async def collect(
         self,
@@ -78,12 +77,11 @@ class DiskRepacker:
         return await self._make(name, packs, "--revs", roots, without)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
-        await self._check(
-            joined,
-            lambda scratch, base: _difference(
-                scratch, base, _bases(self._repositories.locations.need(name), replaced)
-            ),
-        )
+        def flaw(scratch: ScratchRepository, base: str) -> str:
+            repository = self._repositories.locations.need(name)
+            return _difference(scratch, base, _bases(repository, replaced))
+
+        await self._check(joined, flaw)
 
     async def check_collected(self, retained: PackRef, roots: Collection[Oid]) -> None:
         await self._check(retained, lambda scratch, base: _surplus(scratch, base, roots))
@@ -94,11 +92,9 @@ class DiskRepacker:
         def flaw(scratch: ScratchRepository, base: str) -> str:
             for other in _bases(self._repositories.locations.need(name), beside):
                 scratch.add_pack(Path(other))
-            return (
-                "has objects that no ref reaches"
-                if pieces.unreachable_in(scratch, base, roots)
-                else ""
-            )
+            if pieces.unreachable_in(scratch, base, roots):
+                return "has objects that no ref reaches"
+            return ""
 
         await self._check(piece, flaw)
 
@@ -110,9 +106,9 @@ class DiskRepacker:
             base, *others = _bases(repository, (pack, *stored))
             scratch.borrow(repository)
             try:
-                return not pieces.overlaps(
-                    base, others, pack.object_format
-                ) and not pieces.unreachable_in(scratch, base, roots)
+                if pieces.overlaps(base, others, pack.object_format):
+                    return False
+                return not pieces.unreachable_in(scratch, base, roots)
             except MalformedPack as error:
                 raise PackRefused(f"cannot read {pack.name}: {error}") from error
 
@@ -130,9 +126,8 @@ class DiskRepacker:
             need = self._repositories.locations.need
             return pieces.next_piece(scratch, need(source), need(target), tips, known, bytes_max)
 
-        return await in_scratch(
-            self._git, self._quarantine, ObjectFormat.of(next(iter(tips))), REPORT_NICE, find
-        )
+        object_format = ObjectFormat.of(next(iter(tips)))
+        return await in_scratch(self._git, self._quarantine, object_format, REPORT_NICE, find)
 
     async def pointed_to(
         self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]
@@ -142,13 +137,16 @@ class DiskRepacker:
                 pack: Path(pack_base(self._repositories.locations.need(name), pack))
                 for pack in packs
             }
-            for pack, base in (bases | {pack: self._stage.base(pack) for pack in staged}).items():
+            bases |= {pack: self._stage.base(pack) for pack in staged}
+            for pack, base in bases.items():
                 scratch.add_pack(base)
-                verify_files(pack, *(Path(f"{base}{suffix}") for suffix in _SUFFIXES))
+                verify_files(pack, Path(f"{base}.pack"), Path(f"{base}.idx"))
             return set(pointers.in_scratch_packs(scratch).values())
 
         every = (*packs, *staged)
-        return await self._in_turn(every[0].object_format, search) if every else set()
+        if not every:
+            return set()
+        return await self._in_turn(every[0].object_format, search)
 
     async def named_in(self, name: str, packs: Sequence[PackRef]) -> set[Digest]:
         named = set[Digest]()
@@ -157,16 +155,11 @@ class DiskRepacker:
         def read_tiny() -> None:
             for pack in packs:
                 base = pack_base(self._repositories.locations.need(name), pack)
-                tiny = pack.size_bytes <= small_pack.BYTES_MAX
-                if (
-                    tiny
-                    and (
-                        found := pointers.in_tiny(
-                            Path(f"{base}.pack").read_bytes(), pack.object_format
-                        )
-                    )
-                    is not None
-                ):
+                found = None
+                if pack.size_bytes <= small_pack.BYTES_MAX:
+                    content = Path(f"{base}.pack").read_bytes()
+                    found = pointers.in_tiny(content, pack.object_format)
+                if found is not None:
                     named.update(found.values())
                 else:
                     larger.append(Path(base))
@@ -188,17 +181,20 @@ class DiskRepacker:
             scratch.borrow(self._repositories.locations.need(name))
             return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots))
 
-        return await self._in_turn(ObjectFormat.of(next(iter(roots))), measure) if roots else 0
+        if not roots:
+            return 0
+        object_format = ObjectFormat.of(next(iter(roots)))
+        return await self._in_turn(object_format, measure)
 
     async def reach(self, name: str, packs: Sequence[PackRef], roots: Collection[Oid]) -> Reach:
         def walk(scratch: ScratchRepository) -> Reach:
             for pack in packs:
                 scratch.add_pack(Path(pack_base(self._repositories.locations.need(name), pack)))
             found = pointers.in_scratch_packs(scratch)
-            size_bytes = int(
-                scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], roots)
-            )
-            return Reach(size_bytes, pointers.reachable(scratch, found, roots), set(found.values()))
+            arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
+            size_bytes = int(scratch.git(arguments, roots))
+            reachable = pointers.reachable(scratch, found, roots)
+            return Reach(size_bytes, reachable, set(found.values()))
 
         if not packs:
             return Reach()
@@ -219,9 +215,8 @@ class DiskRepacker:
             packs = register.needs(0).packs
             # Verify the pack indexes first: the bitmap would inherit a damaged index's errors.
             _bases(folder, packs)
-            files = make_bitmap(
-                scratch, folder, packs, {ref.oid for ref in register.refs.resident.values()}
-            )
+            tips = {ref.oid for ref in register.refs.resident.values()}
+            files = make_bitmap(scratch, folder, packs, tips)
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
@@ -229,8 +224,7 @@ class DiskRepacker:
     async def _in_turn(
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
     ) -> T:
-        """Runs one job at a time, at the lowest priority, so that pushes do not wait for
-        maintenance (K8)."""
+        """Runs one job at a time, at the lowest priority, so that pushes need not wait (K8)."""
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
@@ -253,22 +247,16 @@ class DiskRepacker:
                 if pack in without:
                     (linked / f"{pack.name}.keep").touch()
                 else:
-                    verify_files(pack, *(linked / f"{pack.name}{suffix}" for suffix in _SUFFIXES))
-            new = "pack-" + scratch.git(
-                [
-                    "pack-objects",
-                    mode,
-                    "--honor-pack-keep",
-                    "--delta-base-offset",
-                    "--quiet",
-                    "pack",
-                ],
-                lines,
-            )
+                    verify_files(pack, linked / f"{pack.name}.pack", linked / f"{pack.name}.idx")
+
+            options = [mode, "--honor-pack-keep", "--delta-base-offset", "--quiet"]
+            checksum = scratch.git(["pack-objects", *options, "pack"], lines)
+            new = f"pack-{checksum}"
             try:
                 made = describe(new, scratch.folder / f"{new}.pack", scratch.folder / f"{new}.idx")
             except ValueError as error:
                 raise PackRefused(f"git pack-objects did not produce a pack: {error}") from error
+
             self._stage.adopt(scratch.folder, made)
             staged.append(made)
             return made
@@ -287,13 +275,13 @@ class DiskRepacker:
         inline = self._stage.small.get(staged.sha256)
 
         def check(scratch: ScratchRepository) -> None:
-            pack, index = (
-                scratch.folder / "pack" / f"{staged.name}{suffix}" for suffix in _SUFFIXES
-            )
+            pack = scratch.folder / "pack" / f"{staged.name}.pack"
+            index = scratch.folder / "pack" / f"{staged.name}.idx"
             if inline is None:
                 os.link(f"{self._stage.base(staged)}.pack", pack)
             else:
                 pack.write_bytes(inline.pack)
+
             made = scratch.git(["index-pack", "-o", f"pack/{index.name}", f"pack/{pack.name}"])
             if f"pack-{made}" != staged.name or describe(staged.name, pack, index) != staged:
                 raise PackRefused(f"{staged.name}: git builds a different index for this pack")
@@ -324,9 +312,9 @@ def _bases(repository: Path, packs: Sequence[PackRef]) -> list[str]:
 def _surplus(scratch: ScratchRepository, retained: str, roots: Collection[Oid]) -> str:
     """Reports unreachable objects, which may have dangling links. git sees only this pack, so a
     missing object is an error."""
-    reached = (
-        int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots)) if roots else 0
-    )
+    reached = 0
+    if roots:
+        reached = int(scratch.git(["rev-list", "--objects", "--count", "--stdin"], roots))
     with Pack(retained, scratch.object_format) as pack:
         return "" if len(pack) == reached else f"has {len(pack)} objects, but refs reach {reached}"
 
@@ -364,6 +352,7 @@ def make_bitmap(
     linked = scratch.folder / "pack"
     names = {pack.name for pack in packs}
     _link(source, linked, names)
+
     # git reuses the previous bitmap, and need not walk that history again.
     with suppress(FileNotFoundError):
         old = bitmap_of(repository)
@@ -371,6 +360,7 @@ def make_bitmap(
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
                 os.link(file, linked / file.name)
+
     (scratch.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
     largest = max(packs, key=lambda pack: pack.index_size_bytes)
     options = [
@@ -381,6 +371,7 @@ def make_bitmap(
         "--no-progress",
     ]
     scratch.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
+
     made = [*beside_index(linked), linked / PART_INDEX]
     if not any(file.suffix == ".bitmap" for file in made):
         raise PackRefused("git multi-pack-index wrote no bitmap")

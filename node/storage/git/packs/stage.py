@@ -133,7 +133,8 @@ class SmallPacks:
         """Makes the pack pending again, so that it is not evicted before its change has been
         written to the journal (O4)."""
         if held := self._held.get(sha256):
-            held.released, held.since = False, self._now()
+            held.released = False
+            held.since = self._now()
 
     def drop_released(self, sha256: Digest) -> None:
         held = self._held.get(sha256)
@@ -148,18 +149,22 @@ class SmallPacks:
     def _make_room(self, size: int) -> bool:
         expired = self._now() - PENDING_S
         while self._bytes + size > self._bytes_max:
-            droppable = next(
-                (key for key, held in self._held.items() if held.released or held.since < expired),
-                None,
-            )
+            droppable = self._oldest_droppable(expired)
             if droppable is None:
                 return False
             self._drop(droppable)
         return True
 
+    def _oldest_droppable(self, expired: float) -> Digest | None:
+        for sha256, held in self._held.items():
+            if held.released or held.since < expired:
+                return sha256
+        return None
+
     def _drop(self, sha256: Digest) -> None:
         held = self._held.pop(sha256, None)
-        self._bytes -= held.size if held else 0
+        if held:
+            self._bytes -= held.size
 
     def __repr__(self) -> str:
         return f"<SmallPacks {len(self._held)} packs {self._bytes}/{self._bytes_max} bytes>"
@@ -234,8 +239,10 @@ class DiskStage:
     def postpone_removal(self, sha256: Digest) -> None:
         """Postpones a pack's removal while a peer downloads it, because the push that sent the pack
         may still be running."""
-        if (at := self._condemned.get(sha256)) is not None:
-            self.keep(sha256, None if at - time.monotonic() > UNPROPOSED_S else UNPROPOSED_S)
+        due_at = self._condemned.get(sha256)
+        if due_at is not None:
+            left_s = due_at - time.monotonic()
+            self.keep(sha256, None if left_s > UNPROPOSED_S else UNPROPOSED_S)
 
     def keep_always(self, sha256s: Iterable[str]) -> None:
         """Keeps these packs until the next start.
@@ -252,13 +259,12 @@ class DiskStage:
     def release_up_to(self, repository: RepoId, version: int) -> None:
         """Releases the packs of all changes up to ``version``.
         Those changes are now written to the repository."""
-        self._release(
-            [
-                hold
-                for hold, (key, at, _) in self._held.items()
-                if key == repository and at <= version
-            ]
-        )
+        holds = [
+            hold
+            for hold, (held_in, held_version, _) in self._held.items()
+            if held_in == repository and held_version <= version
+        ]
+        self._release(holds)
 
     def _release(self, holds: Iterable[tuple[Digest, str]]) -> None:
         at = time.monotonic() + CONDEMNED_S
@@ -295,16 +301,16 @@ class DiskStage:
         """Sets the timer that removes expired packs.
         The delay is capped, so that packs scheduled later are removed on time."""
         if self._condemned and self._reaper is None:
-            delay_s = max(
-                min(min(self._condemned.values()) - time.monotonic(), CONDEMNED_S), REAP_S
-            )
+            next_due_s = min(self._condemned.values()) - time.monotonic()
+            delay_s = max(min(next_due_s, CONDEMNED_S), REAP_S)
             self._reaper = asyncio.get_running_loop().call_later(delay_s, self._reap)
 
     def _reap(self) -> None:
         self._reaper = None
         due = self._due()
         if due:
-            self._threads.finish(self._unlink, due).add_done_callback(partial(self._reaped, due))
+            removal = self._threads.finish(self._unlink, due)
+            removal.add_done_callback(partial(self._reaped, due))
         self._schedule()
 
     def _reaped(self, due: list[Digest], removal: "asyncio.Future[None]") -> None:
@@ -330,6 +336,7 @@ class DiskStage:
         ``ObjectStore.stage_inline``."""
         if self.add_tiny(packs):
             return
+
         in_files = {pack.sha256 for pack, _ in packs if pack.sha256 in self._downloads}
         in_files |= await self._threads.run(self._verify_and_find, packs, own)
         for pack, inline in packs:
@@ -425,6 +432,7 @@ class DiskStage:
         if await self._threads.run(self.has, pack):
             self.keep(pack.sha256)
             return
+
         task, waiters = self._downloads.get(pack.sha256) or self._begin(pack, read)
         waiters.append(None)
         try:
@@ -460,6 +468,7 @@ class DiskStage:
         offset = await self._threads.run(_usable, part, size)
         if offset == size:
             return
+
         chunks = read(offset)
         held = bytearray()
         try:
@@ -472,14 +481,14 @@ class DiskStage:
         finally:
             if held and offset + len(held) <= size:
                 offset += await self._append(part, held)
-            if (close := getattr(chunks, "aclose", None)) is not None:
+            close = getattr(chunks, "aclose", None)
+            if close is not None:
                 await close()
         if offset != size:
             raise PackRefused(f"received only {offset} of {size} bytes")
 
     async def _append(self, part: Path, held: bytearray) -> int:
-        """Appends the received bytes to the partial file, so that the next attempt can resume after
-        them."""
+        """Appends the received bytes to the partial file, where the next attempt can resume."""
         piece = bytes(held)
         held.clear()
         await self._threads.finish(_append, part, piece)
@@ -547,9 +556,8 @@ def _usable(part: Path, size: int) -> int:
 
 
 def _append(part: Path, piece: bytes) -> None:
-    descriptor = os.open(
-        part, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC, 0o644
-    )
+    flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NOFOLLOW | os.O_CLOEXEC
+    descriptor = os.open(part, flags, 0o644)
     try:
         write_all(descriptor, piece)
         size = os.fstat(descriptor).st_size

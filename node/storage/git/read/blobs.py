@@ -34,13 +34,13 @@ def _is(oid: str, content: bytes) -> bool:
 
 
 def _by_git(git: Git, folder: Path, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-    spawned = git.spawn(
-        ["cat-file", "--batch"], git.environment({}, {"GIT_DIR": str(folder)}), folder
-    )
+    environment = git.environment({}, {"GIT_DIR": str(folder)})
+    spawned = git.spawn(["cat-file", "--batch"], environment, folder)
     try:
         output, _ = spawned.process.communicate("".join(f"{oid}\n" for oid in oids).encode())
     finally:
         spawned.end()
+
     found: dict[Oid, bytes] = {}
     at = 0
     while (end := output.find(b"\n", at)) >= 0:

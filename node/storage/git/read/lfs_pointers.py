@@ -21,10 +21,14 @@ def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | Non
         objects = SmallPack(pack, object_format).objects
     except MalformedPack:
         return None
-    blobs = (
-        (name, found.content) for name, found in objects.items() if found.kind is EntryKind.BLOB
-    )
-    return {Oid(name.hex()): file for name, content in blobs if (file := file_named_by(content))}
+
+    pointers = {}
+    for name, found in objects.items():
+        if found.kind is EntryKind.BLOB:
+            file = file_named_by(found.content)
+            if file:
+                pointers[Oid(name.hex())] = file
+    return pointers
 
 
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
@@ -35,11 +39,9 @@ def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
     for first in range(0, len(small), BLOBS_AT_ONCE):
         oids = small[first : first + BLOBS_AT_ONCE]
         output = scratch.output(["cat-file", "--buffer", "--batch=%(objectsize)"], oids)
-        found |= {
-            oid: file
-            for oid, blob in zip(oids, _contents(output), strict=True)
-            if (file := file_named_by(blob))
-        }
+        for oid, blob in zip(oids, _contents(output), strict=True):
+            if file := file_named_by(blob):
+                found[oid] = file
     return found
 
 
@@ -52,11 +54,9 @@ def reachable(
         oids = (Oid(line.decode().strip()) for line in listing)
         return {pointers[oid] for oid in oids if oid in pointers}
 
-    return (
-        scratch.read(["rev-list", "--objects", "--no-object-names", "--stdin"], select, roots)
-        if pointers
-        else set()
-    )
+    if not pointers:
+        return set()
+    return scratch.read(["rev-list", "--objects", "--no-object-names", "--stdin"], select, roots)
 
 
 def _small_blobs(listing: IO[bytes]) -> list[Oid]:

@@ -33,19 +33,14 @@ class DiskReader:
         self._stage = stage
 
     async def read_small(self, name: str, packs: Sequence[PackRef]) -> tuple[InlinePack, ...]:
-        held = [
-            inline for pack in packs if (inline := self._stage.small.get(pack.sha256)) is not None
-        ]
-        here = {inline.sha256 for inline in held}
-        others = [pack for pack in packs if pack.sha256 not in here]
-        return (
-            *held,
-            *(
-                await self._threads.run(self._repositories.locations.read_packs, name, others)
-                if others
-                else ()
-            ),
-        )
+        looked_up = (self._stage.small.get(pack.sha256) for pack in packs)
+        held = [inline for inline in looked_up if inline is not None]
+        in_memory = {inline.sha256 for inline in held}
+        others = [pack for pack in packs if pack.sha256 not in in_memory]
+        if not others:
+            return tuple(held)
+        from_disk = await self._threads.run(self._repositories.locations.read_packs, name, others)
+        return (*held, *from_disk)
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         newest = self._repositories.newest_pack.get(name, "")
@@ -58,27 +53,28 @@ class DiskReader:
     ) -> AsyncIterator[bytes] | None:
         held = self._stage.small.get(pack.sha256)
         if held is not None:
-            return _memory((held.index if index else held.pack)[offset:])
+            content = held.index if index else held.pack
+            return _memory(content[offset:])
+
         opening = self._threads.finish(self._open, name, pack, index, offset)
         try:
             file = await opening
         except asyncio.CancelledError:
-            if opening.exception() is None and (unwanted := opening.result()) is not None:
-                unwanted.close()
+            if opening.exception() is None:
+                unwanted = opening.result()
+                if unwanted is not None:
+                    unwanted.close()
             raise
-        if file is not None:
-            self._stage.postpone_removal(pack.sha256)
-        return None if file is None else _Reading(file, self._threads)
+        if file is None:
+            return None
+        self._stage.postpone_removal(pack.sha256)
+        return _Reading(file, self._threads)
 
     def upload_pack(
         self, name: str, *, protocol: str, request: bytes
     ) -> AsyncGenerator[bytes, None]:
-        return upload_pack(
-            self._git,
-            partial(self._repositories.locations.need, name),
-            safe_protocol(protocol),
-            request,
-        )
+        find = partial(self._repositories.locations.need, name)
+        return upload_pack(self._git, find, safe_protocol(protocol), request)
 
     def export(
         self, name: str, wanted: Export | RemoteArchive | Log
@@ -102,15 +98,17 @@ class DiskReader:
         return await self._threads.run(self._repositories.locations.size_bytes, name)
 
     def _open(self, name: str, pack: PackRef, index: bool, offset: int) -> IO[bytes] | None:
-        # No name until this node creates the repository.
+        # The name is empty until this node creates the repository.
         folder = self._repositories.locations.find(name) if name else None
-        suffix, size = (".idx", pack.index_size_bytes) if index else (".pack", pack.size_bytes)
+        suffix = ".idx" if index else ".pack"
+        size = pack.index_size_bytes if index else pack.size_bytes
         paths = [f"{self._stage.base(pack)}{suffix}"]
         if folder is not None:
-            paths += [
-                pack_base(folder, pack) + each
-                for each in ((suffix, HIDDEN) if index else (suffix,))
-            ]
+            base = pack_base(folder, pack)
+            paths.append(base + suffix)
+            if index:
+                paths.append(base + HIDDEN)
+
         for path in paths:
             try:
                 file = Path(path).open("rb", buffering=0)  # noqa: SIM115 - its reader closes it
@@ -138,9 +136,9 @@ class _Reading:
         return self
 
     async def __anext__(self) -> bytes:
-        chunk = (
-            b"" if self._file.closed else await self._threads.finish(self._file.read, READ_BYTES)
-        )
+        chunk = b""
+        if not self._file.closed:
+            chunk = await self._threads.finish(self._file.read, READ_BYTES)
         if not chunk:
             self._file.close()
             raise StopAsyncIteration

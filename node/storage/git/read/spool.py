@@ -29,7 +29,8 @@ class DiskSpool:
 
     def _append(self, content: bytes) -> None:
         if self._file is None:
-            self._file = tempfile.TemporaryFile(dir=self._folder, buffering=0)  # noqa: SIM115 - closed by ``close``
+            # The file stays open until ``close`` is called.
+            self._file = tempfile.TemporaryFile(dir=self._folder, buffering=0)  # noqa: SIM115
         write_all(self._file.fileno(), content)
 
     async def read(self, at: int, size: int) -> bytes | Stored:

@@ -27,9 +27,10 @@ from node.storage.git.receive.index_pack import objects_of
 HELD_BYTES = 1024**2
 """How much output is buffered before sending.
 Most responses fit, so they arrive whole or not at all. This adds a few ms."""
-HELD_S, HELD_QUIET_S = 1.0, 10.0
-"""How long the first output is buffered.
-``HELD_QUIET_S`` applies if the client has disabled git's progress messages."""
+HELD_S = 1.0
+"""How long the first output is buffered."""
+HELD_QUIET_S = 10.0
+"""Replaces ``HELD_S`` if the client has disabled git's progress messages."""
 
 NICE = 10
 """Fetches run at a lower priority than the node.
@@ -43,7 +44,8 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 
 DIED = 128
 _OURS = re.compile(
-    r"error: (?!object \w+ is a )|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)"
+    r"error: (?!object \w+ is a )"
+    r"|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)"
 )
 """Matches git errors that the client did not cause.
 A client cannot fake one: no git message starts with request text."""
@@ -83,17 +85,20 @@ def upload_pack(
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        one_commit = (
-            _DEPTH_1.search(request)
-            and b"have " not in request
-            and len(set(_WANT.findall(request))) == 1
-        )
-        settings = SETTINGS | (ONE_COMMIT_SETTINGS if one_commit else {})
+        settings = SETTINGS | ONE_COMMIT_SETTINGS if _wants_one_commit(request) else SETTINGS
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
 
-    return _streamed(git, spawn, request, HELD_QUIET_S if b"no-progress" in request else HELD_S)
+    held_s = HELD_QUIET_S if b"no-progress" in request else HELD_S
+    return _streamed(git, spawn, request, held_s)
+
+
+def _wants_one_commit(request: bytes) -> bool:
+    if not _DEPTH_1.search(request) or b"have " in request:
+        return False
+    wanted = set(_WANT.findall(request))
+    return len(wanted) == 1
 
 
 async def export(
@@ -107,22 +112,7 @@ async def export(
         request = wanted.request
         settings = archive_settings(git)
     elif isinstance(wanted, Log):
-        paths = (
-            ["--name-status", "--no-renames", "--diff-merges=first-parent"] if wanted.paths else []
-        )
-        revisions = [wanted.tip] if wanted.known == ZERO_OID else [wanted.tip, f"^{wanted.known}"]
-        revisions = [*revisions, *wanted.more_tips]
-        order = ["--topo-order"] if wanted.count > 1 else []
-        arguments = [
-            "log",
-            "-z",
-            f"-{wanted.count}",
-            f"--format={wanted.format}",
-            *order,
-            *paths,
-            *revisions,
-            "--",
-        ]
+        arguments = _log_arguments(wanted)
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
     elif wanted.form == "time":
@@ -151,6 +141,18 @@ async def export(
             yield piece
 
 
+def _log_arguments(log: Log) -> list[str]:
+    arguments = ["log", "-z", f"-{log.count}", f"--format={log.format}"]
+    if log.count > 1:
+        arguments.append("--topo-order")
+    if log.paths:
+        arguments += ["--name-status", "--no-renames", "--diff-merges=first-parent"]
+    arguments.append(log.tip)
+    if log.known != ZERO_OID:
+        arguments.append(f"^{log.known}")
+    return [*arguments, *log.more_tips, "--"]
+
+
 async def pack_between(
     git: Git,
     find: Callable[[str], Path],
@@ -167,19 +169,17 @@ async def pack_between(
         extra = {"GIT_DIR": git_dir, **objects_of(find(target), str(folder / "objects"))}
         arguments = ["pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"]
         environment = git.environment({"pack.threads": "1"}, extra)
-        spawned = git.spawn(
-            arguments,
-            environment,
-            folder,
-            nice=NICE,
-            stored_bytes=pack_bytes_in(folder / "objects"),
-        )
+        stored_bytes = pack_bytes_in(folder / "objects")
+        spawned = git.spawn(arguments, environment, folder, nice=NICE, stored_bytes=stored_bytes)
         git.memory.add(spawned)
         return spawned
 
-    request = await git.threads.run(
-        lambda: "".join((*(f"{oid}\n" for oid in tips), *(f"^{oid}\n" for oid in known))).encode()
-    )
+    def revisions() -> bytes:
+        included = [f"{oid}\n" for oid in tips]
+        excluded = [f"^{oid}\n" for oid in known]
+        return "".join(included + excluded).encode()
+
+    request = await git.threads.run(revisions)
     async with aclosing(_streamed(git, spawn, request, HELD_S)) as pieces:
         async for piece in pieces:
             yield piece
@@ -201,6 +201,7 @@ async def _streamed(
         finally:
             feeding.cancel()
             await asyncio.wait([feeding])
+
         process.release()
         code, errors = await git.threads.finish(process.spawned.wait)
     if code:
@@ -214,7 +215,9 @@ def _failure(code: int, errors: str, held: bytes) -> FetchFailed:
     on an invalid request."""
     said = error_line(errors) or f"git upload-pack failed ({code})"
     answer = held if _says_why(held) else b""
-    return (FetchRefused if code == DIED and not _OURS.match(errors) else FetchFailed)(said, answer)
+    if code == DIED and not _OURS.match(errors):
+        return FetchRefused(said, answer)
+    return FetchFailed(said, answer)
 
 
 def _pieces(held: bytes) -> Iterator[bytes]:
@@ -224,9 +227,11 @@ def _pieces(held: bytes) -> Iterator[bytes]:
 def _says_why(answer: bytes) -> bool:
     """Returns whether the last packet is an error message.
     Without one, the client only sees a truncated response."""
-    return any(
-        int(found[1], 16) == len(answer) - found.start() for found in _REASON.finditer(answer)
-    )
+    for packet in _REASON.finditer(answer):
+        length = int(packet[1], 16)
+        if packet.start() + length == len(answer):
+            return True
+    return False
 
 
 async def _beginning(process: GitProcess, held_s: float) -> tuple[bytes, bool]:

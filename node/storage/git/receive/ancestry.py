@@ -1,5 +1,4 @@
-"""Detects whether a push rewinds a branch, by searching the new commit's history for the old
-commit."""
+"""Detects whether a push rewinds a branch, by searching the new tip's history for the old tip."""
 
 from pathlib import Path
 
@@ -31,13 +30,9 @@ async def descends(
     Returns ``None`` if git fails, e.g. if a commit is missing."""
 
     def spawn() -> Spawned:
-        environment = git.environment(
-            {},
-            {
-                "GIT_DIR": git.empty_git_dir(ObjectFormat.of(new)),
-                **objects_of(repository, quarantine),
-            },
-        )
+        git_dir = git.empty_git_dir(ObjectFormat.of(new))
+        objects = objects_of(repository, quarantine)
+        environment = git.environment({}, {"GIT_DIR": git_dir, **objects})
         return git.spawn(["merge-base", "--is-ancestor", old, new], environment, git.home)
 
     async with await git.start(spawn) as process:

@@ -33,18 +33,10 @@ def completed(
         scratch.add_pack(source)
     scratch.borrow(repository)
     os.makedirs(f"{folder}/pack")
-    lines = chain(tips, {f"^{ref.oid}" for ref in refs.values()})
-    name = scratch.git(
-        [
-            "pack-objects",
-            "--revs",
-            "--non-empty",
-            "--delta-base-offset",
-            "--quiet",
-            f"{folder}/pack/pack",
-        ],
-        lines,
-    )
+
+    excluded = {f"^{ref.oid}" for ref in refs.values()}
+    options = ["--revs", "--non-empty", "--delta-base-offset", "--quiet"]
+    name = scratch.git(["pack-objects", *options, f"{folder}/pack/pack"], chain(tips, excluded))
     if not name:
         remove(folder)
         return None

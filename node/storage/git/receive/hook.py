@@ -40,13 +40,12 @@ async def run_pre_receive(
     def spawn() -> Spawned:
         objects = objects_of(repository, quarantine)
         git_dir = str(repository)
-        if (
-            updates
-            and ObjectFormat.in_config((repository / "config").read_bytes())
-            is not updates[0].object_format
-        ):
-            # The repository's first push will change its object format.
-            git_dir = git.empty_git_dir(updates[0].object_format)
+        if updates:
+            stored_format = ObjectFormat.in_config((repository / "config").read_bytes())
+            pushed_format = updates[0].object_format
+            if stored_format is not pushed_format:
+                # The repository's first push will change its object format.
+                git_dir = git.empty_git_dir(pushed_format)
         where = {
             "GIT_DIR": git_dir,
             "GIT_QUARANTINE_PATH": objects["GIT_OBJECT_DIRECTORY"],
@@ -57,6 +56,7 @@ async def run_pre_receive(
 
     if not os.access(program, os.X_OK):
         raise PreReceiveFailed("this node cannot run its pre-receive hook; contact the operator")
+
     try:
         async with asyncio.timeout(HOOK_S), await git.start(spawn) as process:
             lines = "".join(f"{' '.join(update.spelled)} {update.ref}\n" for update in updates)

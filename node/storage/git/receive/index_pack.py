@@ -149,6 +149,7 @@ class IndexPack:
         else:
             os.makedirs(f"{self.folder}/{_STAND_IN}/objects")
             name_alternate(self.folder, Path(self.folder, _STAND_IN))
+
         # For git, 0 means no limit.
         size_max = 0 if self._source_bytes else git.limits.pack_bytes_max
         limits = f"--max-input-size={size_max}", f"--threads={self._threads}"
@@ -157,6 +158,7 @@ class IndexPack:
             _SETTINGS,
             {"GIT_DIR": git.empty_git_dir(self.object_format), "GIT_OBJECT_DIRECTORY": self.folder},
         )
+
         self._spawned = git.spawn(arguments, environment, git.home, stored_bytes=self._source_bytes)
         self._spawned.reads_in(repository or Path(self.folder))
         if repository is None:
@@ -184,10 +186,11 @@ class IndexPack:
         assert stdout is not None
         os.set_blocking(stdin.fileno(), False)
         pipes = select.poll()
-        output = b""
-        give_up_at = time.monotonic() + self.timeout_s
         pipes.register(stdin, select.POLLOUT)
         pipes.register(stdout, select.POLLIN)
+
+        output = b""
+        give_up_at = time.monotonic() + self.timeout_s
         while not self._interrupted and time.monotonic() < give_up_at:
             for pipe, _ in pipes.poll(POLL_MS):
                 if pipe == stdout.fileno():
@@ -195,9 +198,11 @@ class IndexPack:
                     if not piece:
                         return self.verdict(output)
                     output = (output + piece)[:OUTPUT_BYTES_MAX]
-                elif not (pack := _unwritten(pipe, pack)):
-                    pipes.unregister(pipe)
-                    stdin.close()
+                else:
+                    pack = _unwritten(pipe, pack)
+                    if not pack:
+                        pipes.unregister(pipe)
+                        stdin.close()
         raise self.too_slow()
 
     def interrupt(self) -> None:
@@ -224,11 +229,9 @@ class IndexPack:
         """Opens the temporary pack of a failed run, if it has at least ``size_bytes``.
         The handle outlives ``discard``."""
         found = next(Path(self.folder, "pack").glob("tmp_pack_*"), None)
-        return (
-            None
-            if found is None or found.stat().st_size < size_bytes
-            else found.open("rb", buffering=0)
-        )
+        if found is None or found.stat().st_size < size_bytes:
+            return None
+        return found.open("rb", buffering=0)
 
     def discard(self) -> None:
         """Ends the process, and removes the folder."""
@@ -259,12 +262,12 @@ def written(folder: str, name: str) -> Indexed:
     base = f"{folder}/pack/{name}"
     pack = f"{base}.pack"
     index = f"{base}.idx"
-    # Raises if the pack has no index.
+    # Opening the pack raises an error if it has no index.
     Pack(base, ObjectFormat.of(name.removeprefix("pack-"))).close()
     if os.path.getsize(pack) + os.path.getsize(index) > INLINE_PACK_BYTES_MAX:
         return Indexed(folder, describe(name, Path(pack), Path(index)), None)
-    with open(pack, "rb", buffering=0) as first, open(index, "rb", buffering=0) as second:
-        content = first.read(), second.read()
+    with open(pack, "rb", buffering=0) as pack_file, open(index, "rb", buffering=0) as index_file:
+        content = pack_file.read(), index_file.read()
     ref = describe_small(name, *content)
     return Indexed(folder, ref, InlinePack(ref.sha256, *content))
 
@@ -279,8 +282,7 @@ def _unwritten(pipe: int, data: bytes) -> bytes:
 
 
 def make_home(home: Path) -> None:
-    """Creates the HOME directory for git processes, with an empty git directory for each object
-    format."""
+    """Creates git's HOME directory, with an empty git directory for each object format."""
     home.mkdir(exist_ok=True)
     for name in _HOME_FOLDERS:
         (home / name).parent.mkdir(exist_ok=True)

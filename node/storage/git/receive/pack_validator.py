@@ -1,5 +1,4 @@
-"""Validates a small pack with a prestarted ``git index-pack``, using a single call to a worker
-thread.
+"""Validates a small pack with a prestarted ``git index-pack``, in one call to a worker thread.
 
 git opens no pack until it has read the header of its input. So a process can start in advance, and
 receive the repository's packs when a push arrives (G1). This saves about two thirds of the time.
@@ -24,8 +23,7 @@ from node.storage.git.process import Git
 from node.storage.git.receive.index_pack import Indexed, IndexPack, name_alternate
 
 PREPARE_AFTER_S = 0.02
-"""The delay before the next process is prestarted, so that the response reaches the client
-first."""
+"""The delay before the next process is prestarted, so that the client gets its response first."""
 
 _LACKS = re.compile("did not receive expected object|unresolved delta")
 
@@ -52,15 +50,12 @@ class PackValidator:
         """Validates the pack. Raises the errors of ``verdict``.
         On success, the caller must remove the result's folder."""
         indexed = None
-        waiting = next(
-            (each for each in reversed(self._warm) if each.object_format is object_format), None
-        )
-        if waiting is not None:  # use the newest process, so that surplus processes expire
-            self._warm.pop(waiting).cancel()
-            indexed = await self._by(waiting, pack, repository)
-        indexed = indexed or await self._by(
-            IndexPack(self._git, f"{self._quarantine}/{txn}", object_format), pack, repository
-        )
+        prestarted = self._take_prestarted(object_format)
+        if prestarted is not None:
+            indexed = await self._by(prestarted, pack, repository)
+        if indexed is None:
+            process = IndexPack(self._git, f"{self._quarantine}/{txn}", object_format)
+            indexed = await self._by(process, pack, repository)
         assert indexed is not None
         return indexed
 
@@ -78,6 +73,14 @@ class PackValidator:
         await self._tasks.finished()
         for waiting in list(self._warm):
             self._expire(waiting)
+
+    def _take_prestarted(self, object_format: ObjectFormat) -> IndexPack | None:
+        """Takes the newest suitable process, so that surplus processes expire."""
+        for process in reversed(self._warm):
+            if process.object_format is object_format:
+                self._warm.pop(process).cancel()
+                return process
+        return None
 
     async def _by(self, process: IndexPack, pack: bytes, repository: Path) -> Indexed | None:
         threads = self._git.threads
@@ -102,12 +105,14 @@ class PackValidator:
             process.point(repository)
         else:
             process.start(repository)
+
         try:
             indexed = process.index(pack)
         except PackRefused as refused:
             if waited and _LACKS.search(str(refused)):
                 return None
             raise
+
         if waited:
             # Drop the placeholder, or later processes would open each pack twice.
             name_alternate(process.folder, repository)
@@ -116,17 +121,15 @@ class PackValidator:
         return replace(indexed, parents=parents)
 
     async def _warm_up(self, object_format: ObjectFormat) -> None:
-        process = IndexPack(
-            self._git, f"{self._quarantine}/.warm-{os.urandom(8).hex()}", object_format
-        )
+        folder = f"{self._quarantine}/.warm-{os.urandom(8).hex()}"
+        process = IndexPack(self._git, folder, object_format)
         try:
             await asyncio.sleep(PREPARE_AFTER_S)
             if not self._closed:
                 await self._git.threads.finish(process.start, None)
                 idle_s = self._git.limits.warm_idle_s
-                self._warm[process] = asyncio.get_running_loop().call_later(
-                    idle_s, self._expire, process
-                )
+                loop = asyncio.get_running_loop()
+                self._warm[process] = loop.call_later(idle_s, self._expire, process)
         except DiskRefused as error:
             # The next push starts its own process, and reports the error to its client.
             log.debug("no git waits for the next push", reason=str(error))

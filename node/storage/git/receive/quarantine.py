@@ -1,5 +1,4 @@
-"""Receives one push: git validates the pack in an isolated folder, and the pack is then promoted or
-discarded.
+"""Receives one push: validates its pack in an isolated folder, then promotes or discards it.
 
 A small upload is received whole (``pack_validator.py``). A large upload is streamed to git with
 back-pressure, limited by size and free space. Each kind has ``pushes_max`` slots. While other
@@ -77,21 +76,22 @@ class IntakeTurns:
         self.git = git
         self.validator = PackValidator(quarantine, git)
         self.stage = stage
-        self.limits = limits = git.limits
+        self.limits = git.limits
         self.threads = git.threads
         self.spare_bytes = spare_bytes
-        self._small = asyncio.Semaphore(limits.pushes_max)
-        self._large = asyncio.Semaphore(limits.pushes_max)
+        self._small = asyncio.Semaphore(self.limits.pushes_max)
+        self._large = asyncio.Semaphore(self.limits.pushes_max)
         self._waiting = {True: 0, False: 0}
         """The number of waiting packs, keyed by whether they are small."""
-        self._running = self._refused = 0
+        self._running = 0
+        self._refused = 0
 
     @property
     def load(self) -> Load:
         """The combined load of small and large packs."""
-        return Load(
-            self._running, sum(self._waiting.values()), 2 * self.limits.pushes_max, self._refused
-        )
+        waiting = sum(self._waiting.values())
+        slots = 2 * self.limits.pushes_max
+        return Load(self._running, waiting, slots, self._refused)
 
     @property
     def crowded(self) -> bool:
@@ -152,10 +152,9 @@ class Intake:
 
     def check_size(self, size_bytes: int) -> None:
         """Raises ``PackRefused`` if a client's pack is too large."""
-        if not self._source_bytes and size_bytes > self.shared.limits.pack_bytes_max:
-            raise PackTooLarge(
-                f"pack exceeds maximum allowed size ({self.shared.limits.pack_bytes_max} bytes)"
-            )
+        size_bytes_max = self.shared.limits.pack_bytes_max
+        if not self._source_bytes and size_bytes > size_bytes_max:
+            raise PackTooLarge(f"pack exceeds maximum allowed size ({size_bytes_max} bytes)")
 
     async def receive(
         self, head: bytes, rest: AsyncIterator[bytes] | None, *, urgent: bool
@@ -165,7 +164,8 @@ class Intake:
             raise DiskFull("disk full")
         if rest is None and head in (EMPTY_PACK, self.object_format.empty_pack):
             return ReceivedObjects(self, None)
-        return ReceivedObjects(self, await self._by_git(head, rest))
+        indexed = await self._by_git(head, rest)
+        return ReceivedObjects(self, indexed)
 
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
         await self.write_out()
@@ -195,22 +195,22 @@ class Intake:
             try:
                 return await self._index(index_pack, head, rest)
             except (OutOfMemory, ShortOfMemory):
-                # exclude the trailing checksum: git writes it only after appending the bases of a
-                # thin pack
+                # The trailing checksum is excluded, because git writes it only after appending the
+                # bases of a thin pack.
                 size_bytes = self._fed_bytes - self.object_format.oid_bytes
-                again = INDEX_THREADS > 1 and size_bytes > 0
-                if not (
-                    again and (received := await threads.finish(index_pack.received, size_bytes))
-                ):
+                if INDEX_THREADS <= 1 or size_bytes <= 0:
                     raise
+                received = await threads.finish(index_pack.received, size_bytes)
+                if not received:
+                    raise
+
             with received:
                 await threads.finish(index_pack.discard)
                 index_pack = IndexPack(
                     self.shared.git, f"{folder}-again", self.object_format, 1, self._source_bytes
                 )
-                return await self._index(
-                    index_pack, b"", _sealed(received, size_bytes, self.object_format, threads)
-                )
+                pack = _sealed(received, size_bytes, self.object_format, threads)
+                return await self._index(index_pack, b"", pack)
         except BaseException:
             await threads.finish(index_pack.discard)
             raise
@@ -227,27 +227,33 @@ class Intake:
     async def _feed(self, process: GitProcess, head: bytes, rest: AsyncIterator[bytes]) -> None:
         """Streams the pack to git. git stops reading only after an error, in which case the rest of
         the pack is ignored."""
-        fed = len(head)
-        looked = 0
+        fed_bytes = len(head)
+        fed_at_disk_check = 0
         began_at = time.monotonic()
-        going = await process.feed(head)
+        git_is_reading = await process.feed(head)
+
         async for chunk in rest:
-            fed += len(chunk)
-            self.check_size(fed)
-            spent_s = time.monotonic() - began_at
-            if self.shared.crowded and spent_s > PACE_GRACE_S and fed < spent_s * PACE_BYTES_PER_S:
-                raise PackRefused(
-                    "the upload was too slow while other pushes were waiting; try again later"
-                )
-            if fed - looked > DISK_CHECK_BYTES:
-                looked = fed
+            fed_bytes += len(chunk)
+            self.check_size(fed_bytes)
+            self._check_pace(fed_bytes, time.monotonic() - began_at)
+            if fed_bytes - fed_at_disk_check > DISK_CHECK_BYTES:
+                fed_at_disk_check = fed_bytes
                 if self.shared.spare_bytes() <= 0:
                     raise DiskFull("disk full")
-            if not going or not (going := await process.feed(chunk)):
+            if git_is_reading:
+                git_is_reading = await process.feed(chunk)
+            if not git_is_reading:
                 break
         else:
-            self._fed_bytes = fed
+            self._fed_bytes = fed_bytes
         process.end_input()
+
+    def _check_pace(self, fed_bytes: int, spent_s: float) -> None:
+        too_slow = spent_s > PACE_GRACE_S and fed_bytes < spent_s * PACE_BYTES_PER_S
+        if self.shared.crowded and too_slow:
+            raise PackRefused(
+                "the upload was too slow while other pushes were waiting; try again later"
+            )
 
     def _has_all(self, oids: Sequence[Oid]) -> bool:
         with ObjectLookup(self.object_format, [self.repository / "objects" / "pack"]) as here:
@@ -270,11 +276,9 @@ class ReceivedObjects:
         self._folder = indexed.folder if indexed else None
         self._parents = indexed.parents if indexed else {}
         self.packs: tuple[PackRef, ...] = (indexed.ref,) if indexed else ()
-        inline = (
-            indexed.inline
-            if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max
-            else None
-        )
+        inline = None
+        if indexed and size_of(indexed.ref) <= self._intake.inline_bytes_max:
+            inline = indexed.inline
         self.inline: tuple[InlinePack, ...] = (inline,) if inline else ()
 
     async def examine(
@@ -293,9 +297,8 @@ class ReceivedObjects:
     ) -> tuple[tuple[RefUpdate, ...], Mapping[RefName, str]]:
         own = [Path(self._folder, "pack")] if self._folder else []
         staged = [self._shared.stage.base(pack) for pack in self.packs] if self._staged else []
-        with ObjectLookup(
-            self._format, [*own, self._repository / "objects" / "pack"], staged
-        ) as objects:
+        folders = [*own, self._repository / "objects" / "pack"]
+        with ObjectLookup(self._format, folders, staged) as objects:
             return objects.examine(updates)
 
     async def descends(self, old: Oid, new: Oid) -> bool | None:
@@ -314,30 +317,36 @@ class ReceivedObjects:
     ) -> str:
         await self._intake.write_out()
         return await run_pre_receive(
-            self._shared.git, program, self._repository, self._folder, updates, environment, say
+            self._shared.git,
+            program,
+            repository=self._repository,
+            quarantine=self._folder,
+            updates=updates,
+            environment=environment,
+            say=say,
         )
 
     @property
     def _source(self) -> InlinePack | Path | None:
         """The pack, or its path without a suffix."""
-        if self.inline or not self.packs:
-            return next(iter(self.inline), None)
-        return (
-            Path(self._folder, "pack", self.packs[0].name)
-            if self._folder
-            else self._shared.stage.base(self.packs[0])
-        )
+        if self.inline:
+            return self.inline[0]
+        if not self.packs:
+            return None
+        if self._folder:
+            return Path(self._folder, "pack", self.packs[0].name)
+        return self._shared.stage.base(self.packs[0])
 
     async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
         shared = self._shared
         source = self._source
         if source is None:
             return {}
-        if (
-            isinstance(source, InlinePack)
-            and (found := pointers.in_tiny(source.pack, self._format)) is not None
-        ):  # the work is bounded (G3)
-            return found
+        if isinstance(source, InlinePack):
+            # This work is bounded, so it may run on the event loop (G3).
+            found = pointers.in_tiny(source.pack, self._format)
+            if found is not None:
+                return found
         if not with_git:
             return {}
 
@@ -350,9 +359,8 @@ class ReceivedObjects:
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def find() -> set[Oid]:
-            with ObjectLookup(
-                self._format, [], [Path(pack_base(self._repository, pack)) for pack in packs]
-            ) as objects:
+            bases = [Path(pack_base(self._repository, pack)) for pack in packs]
+            with ObjectLookup(self._format, [], bases) as objects:
                 return {oid for oid in oids if objects.kind(oid)}
 
         await self._intake.write_out()
@@ -363,30 +371,28 @@ class ReceivedObjects:
         before = self._folder
         if tips and shared.spare_bytes() <= 0:
             raise DiskFull("disk full")
+
         source = self._source
-        self._folder = folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
+        folder = f"{shared.quarantine}/.whole-{secrets.token_hex(8)}"
+        self._folder = folder
+        indexed = None
         try:
             async with shared.turn(small=not isinstance(source, Path)):
-                work = partial(completed, source, self._repository, tips, refs, folder)
-                indexed = (
-                    await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
-                    if tips
-                    else None
-                )
+                if tips:
+                    work = partial(completed, source, self._repository, tips, refs, folder)
+                    indexed = await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
         finally:
             if before is not None:
                 shared.threads.submit(remove, before)
+
         self._set_indexed(indexed)
         self._staged = False
         if indexed:
             self._intake.check_size(indexed.ref.size_bytes)
 
     async def promote(self) -> None:
-        large = [
-            pack
-            for pack in self.packs
-            if pack.sha256 not in {inline.sha256 for inline in self.inline}
-        ]
+        small = {inline.sha256 for inline in self.inline}
+        large = [pack for pack in self.packs if pack.sha256 not in small]
         if large and not self._staged and self._folder is not None:
             await self._shared.threads.finish(self._adopt, large)
             for pack in large:
@@ -424,7 +430,12 @@ class ReceivedObjects:
             self._shared.validator.replenish(self._format)
 
     def __repr__(self) -> str:
-        where = "staged" if self._staged else "in quarantine" if self._folder else "empty"
+        if self._staged:
+            where = "staged"
+        elif self._folder:
+            where = "in quarantine"
+        else:
+            where = "empty"
         return f"<ReceivedObjects {len(self.packs)} packs, {len(self.inline)} inline, {where}>"
 
 

@@ -52,7 +52,8 @@ class ObjectLookup:
                 good.append(replace(update, peeled=None))
                 continue
             try:
-                good.append(replace(update, peeled=self._check(update)))
+                peeled = self._check(update)
+                good.append(replace(update, peeled=peeled))
             except _Refused as reason:
                 refused[update.ref] = reason.args[0]
         return tuple(good), refused

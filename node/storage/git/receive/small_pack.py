@@ -50,10 +50,12 @@ class SmallPack:
             raise MalformedPack("too large")
         self._format = object_format
         self.objects: dict[bytes, Object] = {}
-        self._body = body = pack[: -object_format.oid_bytes]
+        body = pack[: -object_format.oid_bytes]
+        self._body = body
         self._left = BYTES_MAX
         self._names: dict[int, bytes] = {}
         """Object names by offset."""
+
         count = int.from_bytes(body[8:12], "big")
         if (
             not body.startswith(_BEGINNING)
@@ -61,6 +63,7 @@ class SmallPack:
             or object_format.hasher(body).digest() != pack[len(body) :]
         ):
             raise MalformedPack("not a valid small pack")
+
         at = 12
         deltas = []
         for _ in range(count):
@@ -73,11 +76,14 @@ class SmallPack:
             at = end
         if at != len(body):
             raise MalformedPack("pack has junk at the end")
+
         steps = iter(range(INSTRUCTIONS_MAX))
         for at, base, delta in deltas:
             source = self._source(at, base)
-            self._spend(delta_sizes(delta)[1])
-            self._add(at, Object(source.kind, _patched(source.content, delta, steps)))
+            _, result_size = delta_sizes(delta)
+            self._spend(result_size)
+            content = _patched(source.content, delta, steps)
+            self._add(at, Object(source.kind, content))
 
     def _inflate(self, entry: PackEntry) -> tuple[bytes, int]:
         """Returns the content of an entry, and the offset of the next entry."""
@@ -126,22 +132,27 @@ def _patched(source: bytes, delta: bytes, steps: Iterator[int]) -> bytes:
         at += 1
         if at - begin > 3:
             raise MalformedPack("bad delta")
+
     made = bytearray()
     try:
         for _ in steps:
             instruction = delta[at]
-            at = at + 1
+            at += 1
             if instruction & 128:
+                # Copy from the source. Each bit announces one byte of the offset or the length.
                 numbers = 0
                 for place in range(7):
-                    if instruction >> place & 1:
-                        numbers = numbers | delta[at] << 8 * place
-                        at = at + 1
+                    if (instruction >> place) & 1:
+                        numbers |= delta[at] << (8 * place)
+                        at += 1
                 begin = numbers & 0xFFFFFFFF
-                length = numbers >> 32 or 0x10000
+                length = (numbers >> 32) or 0x10000
                 piece = source[begin : begin + length]
             else:
-                length, piece, at = instruction, delta[at : at + instruction], at + instruction
+                # Insert the bytes that follow the instruction.
+                length = instruction
+                piece = delta[at : at + length]
+                at += length
             made += piece
             if not length or len(piece) != length or len(made) > size:
                 break
