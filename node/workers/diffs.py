@@ -36,12 +36,25 @@ class ChangedFile:
                 old_mode, mode, old_oid, oid, status = head[1:].split()
                 old_path = next(fields)
                 path = next(fields) if status[0] in "RC" else old_path
-                files[path] = cls(len(files) + 1, old_mode, mode, old_oid, oid, old_path, path)
+                files[path] = cls(
+                    len(files) + 1,
+                    old_mode=old_mode,
+                    mode=mode,
+                    old_oid=old_oid,
+                    oid=oid,
+                    old_path=old_path,
+                    path=path,
+                )
                 continue
             added, removed, path = head.split("\t", 2)
-            file = files[path or (next(fields), next(fields))[1]]
+            if not path:
+                # The file was renamed or copied. Its old and new paths follow.
+                next(fields)
+                path = next(fields)
+            file = files[path]
             file.binary = added == "-"
-            file.added, file.removed = (0, 0) if file.binary else (int(added), int(removed))
+            file.added = 0 if file.binary else int(added)
+            file.removed = 0 if file.binary else int(removed)
         return list(files.values())
 
 
@@ -50,5 +63,9 @@ def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
     Names are not used, since their quoting varies."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
-        if found and (index := next(filter(None, map(_INDEX.match, head.split("\n"))), None)):
-            yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
+        if not found:
+            continue
+        for line in head.split("\n"):
+            if index := _INDEX.match(line):
+                yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
+                break

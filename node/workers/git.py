@@ -180,10 +180,10 @@ class Git:
         each chunk, and can stop the read. ``stdin`` must fit in a pipe's buffer."""
         with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
             try:
-                output, complete = _read(
-                    git, stdin, min(self._ends_at, time.monotonic() + for_s), bytes_max, enough
-                )
-                code = self.exit_code = git.wait() if complete else 0
+                ends_at = min(self._ends_at, time.monotonic() + for_s)
+                output, complete = _read(git, stdin, ends_at, bytes_max, enough)
+                code = git.wait() if complete else 0
+                self.exit_code = code
             finally:
                 git.kill()
             if code and not (code == 1 and may_find_nothing):
@@ -210,11 +210,10 @@ class Git:
     def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
         if max(map(len, words)) > WORD_LENGTH_MAX:
             raise TooMuch
-        pipe = subprocess.PIPE
         return subprocess.Popen(
             ("git", *words),
-            stdin=pipe,
-            stdout=pipe,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
             stderr=errors,
             env=self._environment,
             bufsize=0,
@@ -225,24 +224,19 @@ class Git:
     def object(self, oid: str, word: str) -> Entry:
         """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree.
         Raises ``Absent``."""
-        found = (
-            self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
-            .decode()
-            .split()
-            if oid
-            else []
-        )
-        # A ref points to the object, so it should exist.
-        if len(found) != 3 and oid not in ("", word.lower()):
-            raise Unreadable(f"missing object {oid}")
+        found = []
+        if oid:
+            output = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
+            found = output.decode().split()
         if len(found) != 3:
+            if oid not in ("", word.lower()):
+                # A ref points to the object, so it should exist.
+                raise Unreadable(f"missing object {oid}")
             raise Absent(f"There is no branch, tag or commit {visible(word)}.")
-        return Entry(
-            {"commit": SUBMODULE, "tree": FOLDER}.get(found[1], "100644"),
-            found[0],
-            int(found[2]),
-            "",
-        )
+
+        peeled, kind, size = found
+        mode = {"commit": SUBMODULE, "tree": FOLDER}.get(kind, "100644")
+        return Entry(mode, peeled, int(size), "")
 
     def commit_id(self, oid: str, word: str) -> str:
         """Raises ``Absent``."""
@@ -257,10 +251,12 @@ class Git:
         top = self.object(job.oid, job.rev)
         commit = top.oid if top.mode == SUBMODULE else ""
         if not job.path:
-            return commit, Entry(FOLDER, commit, 0, "") if commit else top
-        plain = is_plain(job.path) and not top.is_file
-        for entry in self.entries(top.oid, "--", job.path) if plain else ():
-            return commit, entry
+            root = Entry(FOLDER, commit, 0, "") if commit else top
+            return commit, root
+        if is_plain(job.path) and not top.is_file:
+            entries = self.entries(top.oid, "--", job.path)
+            if entries:
+                return commit, entries[0]
         raise Absent(f"Path {visible(job.path)} does not exist in {visible(job.rev)}.")
 
     def entries(self, *words: str) -> list[Entry]:
@@ -293,24 +289,19 @@ class Git:
         ignore_case: bool = True,
     ) -> tuple[list[Match], bool]:
         """Returns the matching lines below ``path``, and whether the search was complete."""
-        how = (
-            "-E" if regex else "-G" if "\\" in query else "-F",
-            *(("-i",) if ignore_case else ()),
-        )
-        query = literal_pattern(query) if "-G" in how else query
-        words = (
-            "grep",
-            "--threads=1",
-            "-I",
-            "-n",
-            "-z",
-            *how,
-            "-e",
-            query,
-            top,
-            "--",
-            *((path,) if path else ()),
-        )
+        if regex:
+            how = ["-E"]
+        elif "\\" in query:
+            how = ["-G"]
+            query = literal_pattern(query)
+        else:
+            how = ["-F"]
+        if ignore_case:
+            how.append("-i")
+
+        words = ["grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--"]
+        if path:
+            words.append(path)
         output, complete = self.limited_output(
             *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
         )
@@ -338,12 +329,13 @@ def is_plain(path: str) -> bool:
 
 def entries_of(output: bytes) -> list[Entry]:
     """Parses the output of ``ls-tree -z -l``, and drops an incomplete last entry."""
-    rows = (row.split(b"\t", 1) for row in output.split(b"\0")[:-1])
-    parsed = ((facts.decode().split(), text_of(path)) for facts, path in rows)
-    return [
-        Entry(mode, oid, int(size) if size.isdigit() else 0, path)
-        for (mode, _, oid, size), path in parsed
-    ]
+    entries = []
+    for row in output.split(b"\0")[:-1]:
+        facts, path = row.split(b"\t", 1)
+        mode, _, oid, size = facts.decode().split()
+        size_bytes = int(size) if size.isdigit() else 0
+        entries.append(Entry(mode, oid, size_bytes, text_of(path)))
+    return entries
 
 
 def commits_of(output: bytes) -> list[Commit]:
@@ -368,7 +360,9 @@ def commits_of(output: bytes) -> list[Commit]:
 
 
 def _identity_fields(commit: bytes) -> dict[str, Any]:
-    author, committer = (identity_in(decode(commit), header) for header in ("author", "committer"))
+    text = decode(commit)
+    author = identity_in(text, "author")
+    committer = identity_in(text, "committer")
     return {"author": author.shown, "written_at": author.at, "committed_at": committer.at}
 
 
@@ -379,11 +373,9 @@ def seconds(text: str) -> int:
 def _failure(command: str, code: int, errors: IO[bytes]) -> Exception:
     errors.seek(0)
     said = errors.read(600).decode(errors="replace").strip()
-    return (
-        TooMuch()
-        if code < 0 or BEYOND_GIT.search(said)
-        else Unreadable(said or f"git {command} failed")
-    )
+    if code < 0 or BEYOND_GIT.search(said):
+        return TooMuch()
+    return Unreadable(said or f"git {command} failed")
 
 
 def _read(
@@ -398,10 +390,12 @@ def _read(
     with suppress(BrokenPipeError):  # git has exited; its exit code gives the reason
         git.stdin.write(stdin)
     git.stdin.close()
+
     output = bytearray()
-    while (left_s := ends_at - time.monotonic()) > 0 and select.select(
-        [git.stdout], [], [], left_s
-    )[0]:
+    while (left_s := ends_at - time.monotonic()) > 0:
+        readable, _, _ = select.select([git.stdout], [], [], left_s)
+        if not readable:
+            break
         piece = git.stdout.read(READ_BYTES)
         if not piece:
             return bytes(output), True

@@ -1,5 +1,4 @@
-"""Manages the worker processes: starts them on demand, limits and stops them, and caches their
-results.
+"""Starts worker processes on demand, limits and stops them, and caches their results.
 
 Jobs run in separate processes because a blocked event loop would delay this node's votes. A large
 diff takes tens of milliseconds, and a malicious file can make a regular expression hold the
@@ -30,9 +29,10 @@ from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
 AT_ONCE = 2
 """The number of concurrent jobs.
 Each client runs at most one job, and all anonymous users count as one client."""
-WAITING, WAIT_S = 64, 5.0
-"""The queue's length and timeout.
-One client may fill a quarter of the queue, since its abandoned requests count too."""
+WAITING = 64
+"""The queue's length. One client may fill a quarter, since its abandoned requests count too."""
+WAIT_S = 5.0
+"""How long a job may wait in the queue."""
 NICE = 10
 START_S = 20.0
 JOB_S = GIT_S + 0.5
@@ -86,6 +86,7 @@ class Workers:
         result = self._cached(job)
         if result is not None:
             return result
+
         spent = spent or Spent()
         now = asyncio.get_running_loop().time
         if spent.running_s >= JOB_S:
@@ -99,6 +100,7 @@ class Workers:
             begins()
             shortened = spent.running_s > 0
             result = self._cached(job) or await self._run_in_process(job, spent)
+
         if result is None:
             result = job.too_large()
             if shortened:  # with the whole limit, the job might finish
@@ -129,9 +131,8 @@ class Workers:
         try:
             process.stdin.write(framed(job))
             async with asyncio.timeout(JOB_S - spent.running_s):
-                result = cast(
-                    R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type)
-                )
+                frame = await _read_frame(process)
+                result = cast(R, msgspec.msgpack.decode(frame, type=job.result_type))
         except TimeoutError:
             return None
         except asyncio.IncompleteReadError as error:
@@ -141,9 +142,8 @@ class Workers:
             if result is None:
                 self._end(process)
             else:
-                self._idle[process] = asyncio.get_running_loop().call_later(
-                    IDLE_S, self._end, process
-                )
+                loop = asyncio.get_running_loop()
+                self._idle[process] = loop.call_later(IDLE_S, self._end, process)
         return result
 
     async def _acquire_process(self) -> Process:
@@ -153,12 +153,10 @@ class Workers:
             timer.cancel()
             if process.returncode is None:
                 return process
+
+        command = (sys.executable, "-P", "-m", "node.workers.worker")
         process = await asyncio.create_subprocess_exec(
-            *(sys.executable, "-P", "-m", "node.workers.worker"),
-            stdin=PIPE,
-            stdout=PIPE,
-            env=self._environment,
-            process_group=0,
+            *command, stdin=PIPE, stdout=PIPE, env=self._environment, process_group=0
         )
         try:
             async with asyncio.timeout(START_S):
@@ -188,15 +186,11 @@ class Workers:
 
 
 def _weight(job: Job[Any], result: Result) -> int:
-    return (
-        ENTRY_BYTES
-        + len(framed(job))
-        + sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
-    )
+    result_bytes = sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
+    return ENTRY_BYTES + len(framed(job)) + result_bytes
 
 
 async def _read_frame(process: Process) -> bytes:
     assert process.stdout is not None
-    return await process.stdout.readexactly(
-        int.from_bytes(await process.stdout.readexactly(HEAD_BYTES))
-    )
+    head = await process.stdout.readexactly(HEAD_BYTES)
+    return await process.stdout.readexactly(int.from_bytes(head))

@@ -54,13 +54,18 @@ def find_readme(git: Git, top: str, entries: list[Entry]) -> Entry | None:
     for folder in (".github", "", "docs"):
         if folder and folder not in folders:
             continue
-        ranked = {
-            (bool(found[1]), found[1] != ".en", _SUFFIXES.index(found[2]), entry.name): entry
-            for entry in (git.entries(top, "--", f"{folder}/") if folder else entries)
-            if entry.is_file and (found := _README.fullmatch(entry.name.lower()))
-        }
-        if ranked and (readme := follow_symlinks(git, top, ranked[min(ranked)])):
-            return readme
+        candidates = git.entries(top, "--", f"{folder}/") if folder else entries
+        ranked = {}
+        for entry in candidates:
+            found = _README.fullmatch(entry.name.lower()) if entry.is_file else None
+            if found:
+                language, suffix = found.group(1, 2)
+                rank = (bool(language), language != ".en", _SUFFIXES.index(suffix), entry.name)
+                ranked[rank] = entry
+        if ranked:
+            readme = follow_symlinks(git, top, ranked[min(ranked)])
+            if readme:
+                return readme
     return None
 
 
@@ -69,10 +74,12 @@ def follow_symlinks(git: Git, top: str, entry: Entry) -> Entry | None:
     for _ in range(SYMLINKS_MAX):
         if entry.mode != LINK:
             return entry if entry.is_file else None
-        path = posixpath.normpath(
-            posixpath.join(posixpath.dirname(entry.path), text_of(git.blob(entry.oid, 4096)))
-        )
-        if not (is_plain(path) and fits(path) and (found := git.entries(top, "--", path))):
+        target = text_of(git.blob(entry.oid, 4096))
+        path = posixpath.normpath(posixpath.join(posixpath.dirname(entry.path), target))
+        if not is_plain(path) or not fits(path):
+            break
+        found = git.entries(top, "--", path)
+        if not found:
             break
         entry = found[0]
     return None

@@ -93,16 +93,18 @@ def page_elsewhere(url: str) -> str:
     if not address:
         return ""
     if address.scheme.startswith("http"):
-        return f"{address.scheme}://{address.host}{f':{address.port}' if address.port else ''}/{address.path}"
-    return (
-        f"https://{address.host}/{address.path.removesuffix('.git')}"
-        if "." in address.host and not address.port
-        else ""
-    )
+        port = f":{address.port}" if address.port else ""
+        return f"{address.scheme}://{address.host}{port}/{address.path}"
+    if "." in address.host and not address.port:
+        return f"https://{address.host}/{address.path.removesuffix('.git')}"
+    return ""
 
 
 def _parse(url: str) -> _Address | None:
-    if len(url) > URL_LENGTH_MAX or not (found := _URL.fullmatch(url) or _SCP_LIKE.fullmatch(url)):
+    if len(url) > URL_LENGTH_MAX:
+        return None
+    found = _URL.fullmatch(url) or _SCP_LIKE.fullmatch(url)
+    if not found:
         return None
     parts = found.groupdict("")
     scheme = parts.get("scheme", "ssh").lower()

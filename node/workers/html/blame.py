@@ -69,9 +69,8 @@ def _git_line_numbers(content: bytes, count: int) -> list[int]:
     if not charset:
         return list(range(1, count + 1))
     lines = content.decode(charset, "replace").split("\n")
-    return list(accumulate((1 + line.encode(charset).count(b"\n") for line in lines), initial=1))[
-        :count
-    ]
+    git_lines_in_each = (1 + line.encode(charset).count(b"\n") for line in lines)
+    return list(accumulate(git_lines_in_each, initial=1))[:count]
 
 
 def _commits_by_line(git: Git, output: bytes) -> dict[int, Commit]:

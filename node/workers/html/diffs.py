@@ -21,9 +21,10 @@ from node.workers.jobs import IMAGES
 
 FOLDED_ABOVE = 400
 """A file with more changed lines than this is shown collapsed."""
-LINES_MAX, BYTES_MAX = 5000, 1024**2
-"""The size limits of a diff.
-Above them, the page lists only file names, and each file has its own page."""
+LINES_MAX = 5000
+"""For a longer diff, the page lists only file names, and each file has its own page."""
+BYTES_MAX = 1024**2
+"""Like ``LINES_MAX``, but for the size of the diff."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
 WIDE_FILES_MAX = 20
@@ -215,12 +216,11 @@ def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
         )
     rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
     if complete and len(rows) <= rows_max:
-        file.rows, file.binary, file.charsets = (
-            rows,
-            False,
-            tuple(charset_of(side) for side in sides if side),
-        )
-        file.added, file.removed = (sum(row.sign == sign for row in rows) for sign in "+-")
+        file.charsets = tuple(charset_of(side) for side in sides if side)
+        file.rows = rows
+        file.binary = False
+        file.added = sum(row.sign == "+" for row in rows)
+        file.removed = sum(row.sign == "-" for row in rows)
 
 
 def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:

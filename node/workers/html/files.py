@@ -72,7 +72,8 @@ def _file(git: Git, job: PageJob, entry: Entry, result: PageResult) -> None:
     if shown is None:
         lines, hurried = file_lines(decode(content), entry.name, git.left_s)
         result.hurried = hurried or (document and not job.source)
-        result.facts, shown = facts_of(entry, content, len(lines)), Shown(lines)
+        result.facts = facts_of(entry, content, len(lines))
+        shown = Shown(lines)
     result.html = render("file.html", job, entry=entry, shown=shown, document=document)
 
 
@@ -111,16 +112,13 @@ def is_too_long(entry: Entry, content: bytes) -> bool:
 def facts_of(entry: Entry, content: bytes, lines: int) -> str:
     """Summarizes the file.
     Includes the encoding unless it is UTF-8, because the encoding may be a guess."""
-    return f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}".removesuffix(
-        f", {UTF_8}"
-    )
+    facts = f"{counted(lines, 'line')}, {size(entry.size)}, {charset_of(content)}"
+    return facts.removesuffix(f", {UTF_8}")
 
 
 def _folder(git: Git, job: PageJob, result: PageResult) -> None:
-    entries = sorted(
-        git.entries(job.oid, *(("--", f"{job.path}/") if job.path else ())),
-        key=lambda entry: entry.is_file,
-    )
+    pathspec = ("--", f"{job.path}/") if job.path else ()
+    entries = sorted(git.entries(job.oid, *pathspec), key=lambda entry: entry.is_file)
     shown = entries[:ENTRIES_MAX]
     readme = find_readme(git, job.oid, entries)
     prose = _render_readme(git, job, readme, result) if readme else None

@@ -50,16 +50,12 @@ class Builder:
         made = Commit()
         # The format determines the name of the signature header.
         made.object_format = self.dulwich_format
-        made.tree, made.parents = (
-            object_id(self.refer_to(tree)),
-            [object_id(parent) for parent in parents],
-        )
-        made.author, made.author_time, made.author_timezone = self.identity(
-            asked.author or asked.committer
-        )
-        made.committer, made.commit_time, made.commit_timezone = self.identity(
-            asked.committer or asked.author
-        )
+        made.tree = object_id(self.refer_to(tree))
+        made.parents = [object_id(parent) for parent in parents]
+        author = asked.author or asked.committer
+        committer = asked.committer or asked.author
+        made.author, made.author_time, made.author_timezone = self.identity(author)
+        made.committer, made.commit_time, made.commit_timezone = self.identity(committer)
         made.message = asked.message.encode()
         if signature:
             made.gpgsig = signature.encode()
@@ -143,10 +139,8 @@ class TreeEditor:
         folder = self._root
         for depth, name in enumerate(parents, 1):
             if name not in folder.tree:
-                folder.tree[name], folder.opened[name] = (
-                    (S_IFDIR, object_id(self._format.empty_tree)),
-                    _Folder(Tree()),
-                )
+                folder.tree[name] = (S_IFDIR, object_id(self._format.empty_tree))
+                folder.opened[name] = _Folder(Tree())
             elif name not in folder.opened:
                 mode, oid = folder.tree[name]
                 if not S_ISDIR(mode):

@@ -15,8 +15,10 @@ from node.workers.git import Git, Unreadable
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of
 
-PATH_BYTES_MAX, NAME_BYTES_MAX, DEPTH_MAX = 4095, 255, 100
+PATH_BYTES_MAX = 4095
 """Linux limits a path, and the target of a link, to 4,096 bytes including the final NUL."""
+NAME_BYTES_MAX = 255
+DEPTH_MAX = 100
 CHANGES_BYTES_MAX = 64 * 1024**2
 """The limit on the output of ``git diff-tree``, which prints about 100 bytes plus the path for each
 changed file."""

@@ -10,9 +10,10 @@ from node.workers.objects.shapes import Json, escaped, result_of
 
 FILES_MAX = 300
 PATCHES_BYTES_MAX = 2 * 1024**2
-COUNT_S, ONLY_COUNT_S = 0.05, 3.0
-"""Time limits for counting commits.
-The longer limit applies to ``per_page=1``, which clients request to learn the total."""
+COUNT_S = 0.05
+"""The time limit for counting commits."""
+ONLY_COUNT_S = 3.0
+"""The time limit with ``per_page=1``, which clients request to learn the total."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 
@@ -103,17 +104,13 @@ def compare(git: Git, call: Call) -> CallResult:
     path = f"compare/{escaped(call.base)}...{escaped(call.rev)}"
     shown = {
         "url": f"{call.api_url}/{path}",
-        **{
-            f"{form}_url": f"{call.api_url}/compare/{base}...{head}.{form}"
-            for form in ("diff", "patch")
-        },
+        "diff_url": f"{call.api_url}/compare/{base}...{head}.diff",
+        "patch_url": f"{call.api_url}/compare/{base}...{head}.patch",
         "html_url": f"{call.web_url}/{path}",
         "permalink_url": f"{call.web_url}/compare/{base}...{head}",
         "base_commit": base_commit,
         "merge_base_commit": fork_commit,
-        "status": ("diverged" if behind else "ahead")
-        if ahead
-        else ("behind" if behind else "identical"),
+        "status": _comparison_status(len(ahead), behind),
         "ahead_by": len(ahead),
         "behind_by": behind,
         "total_commits": len(ahead),
@@ -121,6 +118,12 @@ def compare(git: Git, call: Call) -> CallResult:
         "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page <= 1 else [],
     }
     return result_of(shown, total=len(ahead))
+
+
+def _comparison_status(ahead_by: int, behind_by: int) -> str:
+    if ahead_by:
+        return "diverged" if behind_by else "ahead"
+    return "behind" if behind_by else "identical"
 
 
 def _patches(git: Git, known: str, tip: str) -> CallResult:
@@ -138,13 +141,10 @@ def _diff(
     output, complete = git.limited_output(
         *_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX
     )
-    patches = dict(
-        patches_of(
-            (output if complete else output.rpartition(b"\ndiff --git ")[0]).decode(
-                errors="replace"
-            )
-        )
-    )
+    if not complete:
+        # The last patch is cut off, so it is dropped.
+        output = output.rpartition(b"\ndiff --git ")[0]
+    patches = dict(patches_of(output.decode(errors="replace")))
     return files, [
         _file(call, old, new, file, patches.get((file.old_oid, file.oid))) for file in files[page]
     ]
@@ -159,16 +159,19 @@ def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) 
         else Entry(file.mode, file.oid, 0, file.path)
     )
     links = shapes.entry_links(call, old if removed else new, entry)
+    if removed:
+        status = "removed"
+    elif file.old_mode == NO_MODE:
+        status = "added"
+    elif renamed:
+        status = "renamed"
+    else:
+        status = "modified"
+
     return {
         "sha": entry.oid,
         "filename": valid(file.path),
-        "status": "removed"
-        if removed
-        else "added"
-        if file.old_mode == NO_MODE
-        else "renamed"
-        if renamed
-        else "modified",
+        "status": status,
         "additions": file.added,
         "deletions": file.removed,
         "changes": file.added + file.removed,

@@ -29,17 +29,15 @@ def contents(git: Git, call: Call) -> CallResult:
     listed = [shapes.content(call, call.rev, each, urls.get(each.path, "")) for each in children]
     # As GitHub documents.
     listed = [each | {"type": "file"} if each["type"] == "submodule" else each for each in listed]
-    return result_of(
-        shapes.content(call, call.rev, entry) | {"entries": listed}
-        if call.media == "object"
-        else listed
-    )
+    if call.media == "object":
+        return result_of(shapes.content(call, call.rev, entry) | {"entries": listed})
+    return result_of(listed)
 
 
 def readme(git: Git, call: Call) -> CallResult:
-    if not git.locate(call)[1].is_folder or not (
-        entry := find_readme(git, call.oid, _children(git, call))
-    ):
+    located = git.locate(call)[1]
+    entry = find_readme(git, call.oid, _children(git, call)) if located.is_folder else None
+    if not entry:
         raise Absent("There is no README.")
     return _file(git, call, entry)
 

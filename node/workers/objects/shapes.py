@@ -38,7 +38,9 @@ def escaped(path: str) -> str:
 
 
 def type_of(mode: str) -> str:
-    return "tree" if mode == FOLDER else "commit" if mode == SUBMODULE else "blob"
+    if mode == FOLDER:
+        return "tree"
+    return "commit" if mode == SUBMODULE else "blob"
 
 
 def pointer(call: Call, kind: str, oid: str) -> Json:

@@ -129,16 +129,17 @@ def create_tag(git: Git, call: Call) -> CallResult:
         raise Refused(f"The tag's name is not valid: {error}.") from error
     _require(git, [(asked.object, asked.type)])
     builder.refer_to(asked.object)
-    made.name, made.message = asked.tag.encode(), asked.message.encode()
+
+    made.name = asked.tag.encode()
+    made.message = asked.message.encode()
     made.object = (
         {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type],
         object_id(asked.object),
     )
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
     oid = builder.add(made)
-    return result_of(
-        shapes.tag(call, Parsed.of(oid, made.as_raw_string())), oid=oid, pack=builder.pack()
-    )
+    shown = shapes.tag(call, Parsed.of(oid, made.as_raw_string()))
+    return result_of(shown, oid=oid, pack=builder.pack())
 
 
 def set_ref(git: Git, call: Call) -> CallResult:

@@ -15,8 +15,9 @@ from markupsafe import Markup
 from node.workers.charsets import visible
 from node.workers.html.markup.targets import ID_PREFIX, Targets, anchor
 
-_TAGS = """a abbr b blockquote br caption cite code dd del details div dl dt em figcaption figure h2 h3 h4 h5 h6 hr i img ins
-kbd li mark ol p pre q rp rt ruby s samp small span strong sub summary sup table tbody td tfoot th thead tr ul var"""
+_TAGS = """a abbr b blockquote br caption cite code dd del details div dl dt em figcaption figure
+h2 h3 h4 h5 h6 hr i img ins kbd li mark ol p pre q rp rt ruby s samp small span strong sub summary
+sup table tbody td tfoot th thead tr ul var"""
 TAGS = frozenset(_TAGS.split())
 HEADINGS = {f"h{level}": f"h{min(level + 1, 6)}" for level in range(1, 7)}
 """Headings move down one level, because the page has its own ``h1``."""

@@ -46,13 +46,16 @@ class Targets:
         except ValueError:
             return ""
         if parts.scheme or parts.netloc:
-            return quote(
-                parts._replace(scheme=parts.scheme or "https").geturl(), safe="%/:?#[]@!$&'()*+,;="
-            )
+            absolute = parts._replace(scheme=parts.scheme or "https")
+            return quote(absolute.geturl(), safe="%/:?#[]@!$&'()*+,;=")
+
         name = anchor(unquote(parts.fragment))
         fragment = name and f"#{ID_PREFIX}{quote(name)}"
         if not parts.path:
-            return fragment if name in ids else "#main" if name in ("", "top", "readme") else ""
+            if name in ids:
+                return fragment
+            return "#main" if name in ("", "top", "readme") else ""
+
         path = posixpath.normpath(posixpath.join(self._folder, unquote(parts.path)))
         other = _REPOSITORY_PAGE.fullmatch(path)
         if other and fits(path) and (page == "files" or other[1].startswith("raw/")):
