@@ -48,18 +48,15 @@ class Authority:
         """``keys`` contains private keys in PEM format.
         Keys that do not match the certificate are ignored."""
         self.certificate = certificate
-        self.key = next(
-            (key for key in _keys_in(keys) if key.public_key() == certificate.public_key()), None
-        )
+        matching = (key for key in _keys_in(keys) if key.public_key() == certificate.public_key())
+        self.key = next(matching, None)
 
     @classmethod
     def new(cls) -> "Authority":
         key = ec.generate_private_key(ec.SECP256R1())
         name = common_name(f"{AUTHORITY_NAME} {secrets.token_hex(4)}")
-        return cls(
-            draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True).sign(key, SHA256()),
-            private_pem(key),
-        )
+        unsigned = draft(name, key.public_key(), name, AUTHORITY_DAYS, ca=True)
+        return cls(unsigned.sign(key, SHA256()), private_pem(key))
 
     @classmethod
     def decode(cls, pem: bytes) -> "Authority":
@@ -101,31 +98,24 @@ class Authority:
             raise KeyRefused(
                 f"the CA's private key was not found in {certificate_file.with_name(CA_KEY)}"
             )
+
         kept = None
         with suppress(KeyRefused):
-            kept = (
-                read_tls_key(key_file)
-                if self.has_issued(read_certificates(certificate_file)[0])
-                else None
-            )
+            if self.has_issued(read_certificates(certificate_file)[0]):
+                kept = read_tls_key(key_file)
         key = kept or ec.generate_private_key(ec.SECP256R1())
+
+        subject = common_name("gitquorum")
+        issuer = self.certificate.subject
+        issuer_key_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key())
         certificate = (
-            draft(
-                common_name("gitquorum"),
-                key.public_key(),
-                self.certificate.subject,
-                CERTIFICATE_DAYS,
-                ca=False,
-                at=at,
-            )
+            draft(subject, key.public_key(), issuer, CERTIFICATE_DAYS, ca=False, at=at)
             .add_extension(x509.SubjectAlternativeName(names), critical=False)
             .add_extension(x509.ExtendedKeyUsage([ExtendedKeyUsageOID.SERVER_AUTH]), critical=False)
-            .add_extension(
-                x509.AuthorityKeyIdentifier.from_issuer_public_key(self.key.public_key()),
-                critical=False,
-            )
+            .add_extension(issuer_key_id, critical=False)
             .sign(self.key, SHA256())
         )
+
         if kept is None:
             replace_file(key_file, private_pem(key))
         replace_file(certificate_file, certificate.public_bytes(Encoding.PEM), public=True)
@@ -143,19 +133,18 @@ def own_issuer(certificate: x509.Certificate, folder: Path) -> Authority | None:
     A CA that an operator has put into ``ca.pem`` does not count."""
     with suppress(KeyRefused):
         if issued_by_cluster(certificate.public_bytes(Encoding.PEM)):
-            return next(
-                (each for each in read_authorities(folder) if each.has_issued(certificate)), None
-            )
+            for authority in read_authorities(folder):
+                if authority.has_issued(certificate):
+                    return authority
     return None
 
 
 def names_in(certificate: x509.Certificate) -> list[x509.GeneralName]:
     try:
-        return list(
-            certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName).value
-        )
+        extension = certificate.extensions.get_extension_for_class(x509.SubjectAlternativeName)
     except x509.ExtensionNotFound:
         return []
+    return list(extension.value)
 
 
 def write_authorities(
@@ -175,15 +164,14 @@ def write_authorities(
     )
     if absent:
         replace_file(folder / CA_KEY, stored + absent)
+
     issuers = authorities[-1:] if switch else authorities
     certificate = read_certificates(certificate_file)[0]
     if not any(each.has_issued(certificate) for each in issuers):
         issuers[0].issue(names_in(certificate), certificate_file, key_file)
-    replace_file(
-        folder / CA,
-        b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities),
-        public=True,
-    )
+
+    trusted = b"".join(each.certificate.public_bytes(Encoding.PEM) for each in authorities)
+    replace_file(folder / CA, trusted, public=True)
     keys = b"".join(each.private for each in authorities)
     if keys:
         replace_file(folder / CA_KEY, keys)
@@ -203,7 +191,8 @@ def read_tls_key(path: Path) -> ec.EllipticCurvePrivateKey | None:
     """Returns ``None`` if the file is unreadable, or has no key of the kind that
     ``Authority.issue`` makes."""
     with suppress(OSError, ValueError):
-        return next(iter(_keys_in(read_text(path, errors="replace").encode())), None)
+        keys = _keys_in(read_text(path, errors="replace").encode())
+        return keys[0] if keys else None
     return None
 
 
@@ -211,9 +200,8 @@ def _read_keys(folder: Path) -> bytes:
     """Returns the CA's private keys, if present.
     A node can run without these keys, and the Helm chart omits them."""
     try:
-        return b"".join(
-            map(private_pem, _keys_in(read_text(folder / CA_KEY, errors="replace").encode()))
-        )
+        pem = read_text(folder / CA_KEY, errors="replace").encode()
+        return b"".join(private_pem(key) for key in _keys_in(pem))
     except (OSError, ValueError):
         return b""
 

@@ -59,14 +59,17 @@ def new_hook_key(predecessors: Iterable[bytes] = ()) -> bytes:
 
 def encrypt_secret(secret: str, keys: Sequence[bytes]) -> str:
     """Encrypts with the first key, because some nodes may lack the second key during a rotation."""
-    return b64encode(SecretBox(_storage_keys(keys[0])[0]).encrypt(secret.encode())).decode()
+    storage_key = _storage_keys(keys[0])[0]
+    box = SecretBox(storage_key).encrypt(secret.encode())
+    return b64encode(box).decode()
 
 
 def decrypt_secret(box: str, keys: Sequence[bytes]) -> str | None:
     """Returns ``None`` if the secret was encrypted with an unrelated key, or is damaged."""
-    for storage_key in (each for key in keys for each in _storage_keys(key)):
-        with suppress(CryptoError, ValueError):
-            return SecretBox(storage_key).decrypt(b64decode(box)).decode()
+    for key in keys:
+        for storage_key in _storage_keys(key):
+            with suppress(CryptoError, ValueError):
+                return SecretBox(storage_key).decrypt(b64decode(box)).decode()
     return None
 
 
@@ -99,6 +102,5 @@ def write_hook_keys(path: Path, keys: Sequence[bytes]) -> None:
 
 
 def fingerprint(key: bytes) -> str:
-    """Returns a value that identifies the key without revealing it, or an empty string if there is
-    no key."""
+    """Identifies the key without revealing it. Returns an empty string if there is no key."""
     return hmac.digest(key, b"fingerprint", "sha256").hex()[:16] if key else ""

@@ -56,23 +56,21 @@ def new_pair() -> str:
 
 def read_host_keys(path: Path) -> tuple[HostKey, ...]:
     """Reads two keys, or four during a rotation. Raises ``KeyRefused``."""
-    blocks = _BLOCK.findall(decode(read_secret(path, _ADVICE), path, errors="replace"))
+    content = read_secret(path, _ADVICE)
+    blocks = _BLOCK.findall(decode(content, path, errors="replace"))
     try:
         keys = tuple(HostKey(f"{block}\n", _public(block)) for block in blocks)
     except (ValueError, TypeError, UnsupportedAlgorithm) as error:
         raise KeyRefused(f"a key in {path} is damaged or encrypted: {_ADVICE}") from error
-    if tuple(key.public.partition(" ")[0] for key in keys) not in (PAIR, PAIR * 2):
+    algorithms = tuple(key.public.partition(" ")[0] for key in keys)
+    if algorithms not in (PAIR, PAIR * 2):
         raise KeyRefused(f"{path} must contain an Ed25519 key followed by an ECDSA key: {_ADVICE}")
     return keys
 
 
 def _public(block: str) -> str:
-    return (
-        load_ssh_private_key(block.encode(), None)
-        .public_key()
-        .public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH)
-        .decode()
-    )
+    key = load_ssh_private_key(block.encode(), None).public_key()
+    return key.public_bytes(Encoding.OpenSSH, PublicFormat.OpenSSH).decode()
 
 
 class HostKeys:
@@ -110,10 +108,9 @@ class HostKeys:
     def mismatch(self) -> str:
         """Returns why these keys must not be presented to clients, or an empty string if they are
         safe to present (S8)."""
-        told = {peer: set(keys) for peer, keys in self.peers.items() if keys}
-        if not told or any(
-            keys.issuperset(self.fingerprints[: len(PAIR)]) for keys in told.values()
-        ):
+        reported = [set(keys) for keys in self.peers.values() if keys]
+        signing = self.fingerprints[: len(PAIR)]
+        if not reported or any(keys.issuperset(signing) for keys in reported):
             return ""
         return f"no other node knows the host keys in {self._path}: give all nodes the same file"
 

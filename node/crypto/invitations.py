@@ -35,9 +35,8 @@ class JoinRequest(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
     @property
     def statement(self) -> bytes:
-        return _REQUEST + msgspec.json.encode(
-            (self.node_id, self.public_key, self.supported_level, self.at_ms)
-        )
+        fields = (self.node_id, self.public_key, self.supported_level, self.at_ms)
+        return _REQUEST + msgspec.json.encode(fields)
 
     def signed_by(self, public_key: str) -> bool:
         return verify_by([read_public(public_key)], self.statement, self.signature)
@@ -82,9 +81,8 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
     def parse(cls, text: str) -> "InvitationText":
         """Raises ``KeyRefused``."""
         try:
-            return msgspec.msgpack.decode(
-                urlsafe_b64decode(text.strip().removeprefix(PREFIX) + "=="), type=cls
-            )
+            padded = text.strip().removeprefix(PREFIX) + "=="
+            return msgspec.msgpack.decode(urlsafe_b64decode(padded), type=cls)
         except (ValueError, msgspec.DecodeError) as error:
             raise KeyRefused(
                 f"invalid invitation: copy all of it, including the prefix {PREFIX}"
@@ -99,18 +97,16 @@ class InvitationText(msgspec.Struct, frozen=True, array_like=True):
 
     def request(self, public_key: str, supported_level: int, at_ms: int) -> JoinRequest:
         unsigned = JoinRequest(self.node_id, public_key, supported_level, at_ms, b"")
-        return msgspec.structs.replace(
-            unsigned, signature=SigningKey(self.seed).sign(unsigned.statement).signature
-        )
+        signature = SigningKey(self.seed).sign(unsigned.statement).signature
+        return msgspec.structs.replace(unsigned, signature=signature)
 
     def open(self, request: JoinRequest, answer: bytes, private: Ed25519PrivateKey) -> Welcome:
         """Decrypts the answer.
         Raises ``KeyRefused`` unless the inviter signed the answer for this request."""
         signature = answer[:crypto_sign_BYTES]
         box = answer[crypto_sign_BYTES:]
-        if not verify_by(
-            map(read_public, self.inviter_keys), _WELCOME + request.signature + box, signature
-        ):
+        statement = _WELCOME + request.signature + box
+        if not verify_by(map(read_public, self.inviter_keys), statement, signature):
             raise KeyRefused(
                 f"the answer from {self.inviter_url} is not signed by the node that "
                 "made the invitation"

@@ -9,7 +9,8 @@ from pathlib import Path
 
 from node.crypto.keys import KeyRefused
 
-LOCK_TRIES, LOCK_PAUSE_S = 20, 0.05
+LOCK_TRIES = 20
+LOCK_PAUSE_S = 0.05
 """A writer holds the lock for a few fsyncs, so another one waits for about a second."""
 
 

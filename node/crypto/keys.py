@@ -41,8 +41,7 @@ class KeyRefused(ValueError):
 
 
 class Keyring:
-    """Signs with this node's private key, and verifies signatures with the public key of any
-    node."""
+    """Signs with this node's private key, and verifies signatures with any node's public key."""
 
     def __init__(
         self,
@@ -53,9 +52,8 @@ class Keyring:
     ) -> None:
         self.node = node
         self.private = private
-        _, self._secret = crypto_sign_seed_keypair(
-            private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
-        )
+        seed = private.private_bytes(Encoding.Raw, PrivateFormat.Raw, NoEncryption())
+        _, self._secret = crypto_sign_seed_keypair(seed)
         self.set_keys(public, retired)
         if public_text(private) not in public.get(node, ()):
             raise KeyRefused(
@@ -82,9 +80,9 @@ class Keyring:
         return verify_by(self._public.get(node, ()), message, signature)
 
     def verify_history(self, node: NodeId, message: bytes, signature: bytes) -> bool:
-        return self.verify(node, message, signature) or verify_by(
-            self._retired.get(node, ()), message, signature
-        )
+        if self.verify(node, message, signature):
+            return True
+        return verify_by(self._retired.get(node, ()), message, signature)
 
 
 def verify_by(keys: Iterable[VerifyKey], message: bytes, signature: bytes) -> bool:
@@ -105,10 +103,12 @@ def write_private(path: Path) -> str:
     pem = key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption())
     if os.path.lexists(path):
         raise FileExistsError(errno.EEXIST, os.strerror(errno.EEXIST), str(path))
+
     # If the process is killed, it must not leave an empty key file.
     draft = path.with_name(f"{path.name}.new")
     draft.unlink(missing_ok=True)
-    with os.fdopen(os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "wb") as file:
+    descriptor = os.open(draft, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    with os.fdopen(descriptor, "wb") as file:
         file.write(pem)
         file.flush()
         os.fsync(file.fileno())
@@ -196,8 +196,7 @@ def encrypt(content: bytes, public_key: str) -> bytes:
 def decrypt(box: bytes, private: Ed25519PrivateKey) -> bytes:
     """Raises ``KeyRefused``."""
     try:
-        return SealedBox(
-            SigningKey(private.private_bytes_raw()).to_curve25519_private_key()
-        ).decrypt(box)
+        key = SigningKey(private.private_bytes_raw()).to_curve25519_private_key()
+        return SealedBox(key).decrypt(box)
     except CryptoError as error:
         raise KeyRefused("the message was encrypted for another key") from error

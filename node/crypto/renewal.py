@@ -39,11 +39,9 @@ def repair_pair(certificate_file: Path, key_file: Path) -> bool:
     with suppress(KeyRefused, OSError, ValueError), locked(certificate_file.parent):
         certificate = read_certificates(certificate_file)[0]
         key = read_tls_key(key_file)
-        if (
-            key
-            and key.public_key() != certificate.public_key()
-            and (issuer := own_issuer(certificate, certificate_file.parent))
-        ):
-            issuer.issue(names_in(certificate), certificate_file, key_file)
-            return True
+        if key and key.public_key() != certificate.public_key():
+            issuer = own_issuer(certificate, certificate_file.parent)
+            if issuer:
+                issuer.issue(names_in(certificate), certificate_file, key_file)
+                return True
     return False

@@ -1,5 +1,4 @@
-"""A node's copy of the keys shared by all nodes: the cluster's CA, the webhook key and the SSH host
-keys.
+"""A node's copy of the shared keys: the cluster's CA, the webhook key and the SSH host keys.
 
 A node has one key of each kind, or two during a rotation: the old key, followed by the new one. The
 files are the only state of a rotation, so any step can be repeated. Both the command and a running
@@ -55,8 +54,7 @@ class Holding(msgspec.Struct, frozen=True):
 
 
 class KeyChange(msgspec.Struct, frozen=True):
-    """Replaces a node's keys with ``keys``, provided that its current keys have the fingerprints in
-    ``expected``."""
+    """Installs ``keys`` on a node whose current keys have the fingerprints in ``expected``."""
 
     kind: Kind
     expected: tuple[str, ...]
@@ -80,14 +78,15 @@ class KeyFiles:
     @classmethod
     def of(cls, config: Config) -> "KeyFiles":
         used: dict[Kind, object] = {"hook": config.hook_targets, "ssh": config.ssh_url}
+        tls = None
+        if config.tls_certificate and config.tls_key:
+            tls = (config.tls_certificate, config.tls_key)
         return cls(
-            config.hook_key,
-            config.ssh_host_keys,
-            (config.tls_certificate, config.tls_key)
-            if config.tls_certificate and config.tls_key
-            else None,
-            tuple(kind for kind, setting in used.items() if not setting),
-            config.mutual_tls == "off" and len(config.members) > 1,
+            hook_key=config.hook_key,
+            ssh_host_keys=config.ssh_host_keys,
+            tls=tls,
+            unused=tuple(kind for kind, setting in used.items() if not setting),
+            peers_need_ca=config.mutual_tls == "off" and len(config.members) > 1,
         )
 
     def path(self, kind: Kind) -> Path:
@@ -110,10 +109,8 @@ class KeyFiles:
         path = self.path(change.kind)
         try:
             with locked(path.parent):
-                if self._holding(change.kind).fingerprints not in (
-                    change.expected,
-                    _fingerprints(change.keys),
-                ):
+                current = self._holding(change.kind).fingerprints
+                if current not in (change.expected, _fingerprints(change.keys)):
                     raise KeyRefused(f"{path} was modified by another command meanwhile")
                 self._write(change)
         except OSError as error:
@@ -129,20 +126,18 @@ class KeyFiles:
         elif change.kind == "ssh":
             replace_file(self.ssh_host_keys, b"".join(secrets))
         elif self.tls is not None:
-            write_authorities(
-                [Authority.decode(each) for each in secrets], *self.tls, switch=change.switch
-            )
+            authorities = [Authority.decode(each) for each in secrets]
+            write_authorities(authorities, *self.tls, switch=change.switch)
 
     def _holding(self, kind: Kind) -> Holding:
         path = self.path(kind)
         in_use = kind not in self.unused
         obstacle = _PEERS_NEED_CA if kind == "ca" and self.peers_need_ca else ""
         try:
-            return Holding(
-                tuple(_read(kind, path)) if os.path.lexists(path) else (), "", in_use, obstacle
-            )
+            keys = tuple(_read(kind, path)) if os.path.lexists(path) else ()
         except KeyRefused as refused:
-            return Holding((), str(refused), in_use, obstacle)
+            return Holding(damage=str(refused), in_use=in_use, obstacle=obstacle)
+        return Holding(keys, in_use=in_use, obstacle=obstacle)
 
 
 _PEERS_NEED_CA = (
@@ -154,11 +149,9 @@ _PEERS_NEED_CA = (
 def new_key(kind: Kind, predecessors: Iterable[SharedKey] = ()) -> SharedKey:
     if kind == "ca":
         return _of_authority(Authority.new())
-    return (
-        _of_hook_key(new_hook_key(key.secret for key in predecessors))
-        if kind == "hook"
-        else _of_pair(new_host_keys())
-    )
+    if kind == "hook":
+        return _of_hook_key(new_hook_key(key.secret for key in predecessors))
+    return _of_pair(new_host_keys())
 
 
 def _read(kind: Kind, path: Path) -> Iterable[SharedKey]:
@@ -186,9 +179,8 @@ def _of_hook_key(key: bytes) -> SharedKey:
 
 
 def _of_pair(pair: tuple[HostKey, ...]) -> SharedKey:
-    return SharedKey(
-        fingerprint_of_line(pair[0].public), "".join(key.private for key in pair).encode()
-    )
+    secret = "".join(key.private for key in pair).encode()
+    return SharedKey(fingerprint_of_line(pair[0].public), secret)
 
 
 def _fingerprints(keys: Iterable[SharedKey]) -> tuple[str, ...]:

@@ -97,6 +97,7 @@ class ServerCertificate:
         if seen == self._seen:
             return
         self._seen = seen
+
         before = self._validity.certificate
         try:
             self._context, self._validity = self._load()
@@ -109,12 +110,9 @@ class ServerCertificate:
                 log.info("new certificate in use", ends=self._validity.ends_at.isoformat())
 
     def _state(self) -> tuple[tuple[int, int, int] | None, ...]:
-        return tuple(
-            map(
-                state_of,
-                (self._certificate, self._key, *map(self._certificate.with_name, (CA, CA_KEY))),
-            )
-        )
+        ca = self._certificate.with_name(CA)
+        ca_key = self._certificate.with_name(CA_KEY)
+        return tuple(state_of(file) for file in (self._certificate, self._key, ca, ca_key))
 
     def _load(self) -> tuple[ssl.SSLContext, Validity]:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -122,18 +120,16 @@ class ServerCertificate:
         try:
             x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())
             with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
-                # Without this, OpenSSL prompts on the terminal.
+                # Without a password, OpenSSL would prompt on the terminal.
                 context.load_cert_chain(certificate, key, password="")
             return context, Validity.of(self._certificate)
         except (InvalidFile, KeyRefused) as error:
             raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
-            mismatch = error.reason == "KEY_VALUES_MISMATCH"
-            reason = (
-                f"does not belong to {self._certificate}"
-                if mismatch
-                else "is not an unencrypted private key in PEM"
-            )
+            if error.reason == "KEY_VALUES_MISMATCH":
+                reason = f"does not belong to {self._certificate}"
+            else:
+                reason = "is not an unencrypted private key in PEM"
             raise CertificateRefused(f"tls_key: {self._key} {reason}") from error
         except OSError as error:
             raise CertificateRefused(
@@ -188,8 +184,7 @@ def peer_context() -> ssl.SSLContext:
 
 
 def expired_on(certificate: Mapping[str, Any]) -> str:
-    """Returns the date on which a peer's certificate expired, or an empty string if it has not
-    expired."""
+    """Returns the date on which a peer's certificate expired, or an empty string if it has not."""
     ends = certificate.get("notAfter")
     ends_at = ssl.cert_time_to_seconds(ends) if ends else math.inf
     return time.strftime("%Y-%m-%d", time.gmtime(ends_at)) if ends_at <= time.time() else ""

@@ -102,12 +102,11 @@ class Validity:
         else:
             folder = f"-C {self._release.partition('/')[2]}-helm " if self._release else ""
             command = f"gitquorum {folder}ca rotate"
-            fix = (
-                f"{command} --now"
-                if refused
-                else f"{command}, and when all clients have the new {CA}: {command} --finish"
-            )
-            fix += f", and give all clients the new {CA}" * refused + " (docs/run/keys.md)"
+            if refused:
+                fix = f"{command} --now, and give all clients the new {CA}"
+            else:
+                fix = f"{command}, and when all clients have the new {CA}: {command} --finish"
+            fix += " (docs/run/keys.md)"
         return Finding(
             f"the CA of {self.file} {_dates(self.issuer, at)}",
             _if_clock_is_right(fix, refused),
@@ -172,12 +171,12 @@ def _is_valid(certificate: x509.Certificate, at: datetime, margin: timedelta = t
 
 
 def _dates(certificate: x509.Certificate, at: datetime) -> str:
-    if at < (starts_at := certificate.not_valid_before_utc):
+    starts_at = certificate.not_valid_before_utc
+    if at < starts_at:
         return f"is not valid before {starts_at:%Y-%m-%d}"
-    return (
-        f"{'expires' if at < (ends_at := certificate.not_valid_after_utc) else 'expired'} on "
-        f"{ends_at:%Y-%m-%d}"
-    )
+    ends_at = certificate.not_valid_after_utc
+    verb = "expires" if at < ends_at else "expired"
+    return f"{verb} on {ends_at:%Y-%m-%d}"
 
 
 def _if_clock_is_right(fix: str, in_doubt: bool) -> str:

@@ -18,7 +18,7 @@ NodeError
 │       ├── DiskFailed          earlier writes may be lost as well
 │       ├── OutOfResources      no memory, descriptors or processes are left
 │       ├── PermissionDenied    a file has the wrong owner or mode
-│       └── WrongKind           the disk works, but a folder is where a file should be, or the other way round
+│       └── WrongKind           the disk works, but a folder is in a file's place, or vice versa
 ├── PackRefused                 the client's objects are invalid; the message is git's own
 │   └── PackTooLarge            it exceeds ``pack_bytes_max``
 ├── FileRefused                 bytes that do not match the large file's checksum
@@ -31,12 +31,12 @@ NodeError
 │   ├── ShortOfMemory           git processes used too much memory in total
 │   └── TooSlow                 a slow client lost its slot to another client
 ├── AccessRefused               the caller may not do this
-└── ReadRefused                 a repository cannot be read; includes this node's position, if it is known
+└── ReadRefused                 a repository cannot be read; includes this node's position if known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
         ├── BeingRepaired       this replica is damaged or set aside
         ├── RepositoryIncomplete  its restore or import has not finished
-        ├── VersionNotReached   this node did not catch up in time to a version that the reader has seen
+        ├── VersionNotReached   this node did not reach the reader's version in time
         └── NotAMember          this node may not serve any repository now
 """
 

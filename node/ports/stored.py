@@ -33,7 +33,8 @@ async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerat
     async with aclosing(pieces):
         async for piece in pieces:
             if isinstance(piece, Stored):
-                for at in range(piece.at, end := piece.at + piece.size, COPIED_BYTES):
+                end = piece.at + piece.size
+                for at in range(piece.at, end, COPIED_BYTES):
                     # Nothing else may make a fast reader yield to other tasks.
                     await asyncio.sleep(0)
                     yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)

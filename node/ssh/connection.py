@@ -41,8 +41,7 @@ CIPHERS = (
     "aes256-ctr",
 )
 MACS = ("hmac-sha2-256", "hmac-sha2-512")
-"""ChaCha20-Poly1305 and encrypt-then-MAC are omitted, to protect unpatched clients from Terrapin
-(S11)."""
+"""ChaCha20-Poly1305 and encrypt-then-MAC would expose unpatched clients to Terrapin (S11)."""
 SIGNATURES = (
     "ssh-ed25519",
     "ecdsa-sha2-nistp256",
@@ -63,8 +62,7 @@ UNSENT_BYTES_MAX = 256 * 1024
 """Limits unsent data in the kernel's buffer.
 Otherwise a slow client would seem idle for a minute while draining megabytes."""
 LINGER_S = 2.0
-"""How long the connection stays open after the node has stopped, so that its last output can reach
-the client."""
+"""How long the connection outlives the node, so that the last output can reach the client."""
 
 
 def options_of(host_keys: Sequence[str]) -> Options:
@@ -194,13 +192,15 @@ class Server(asyncssh.SSHServer):
     # ------------------------------------------------------------ after signing in
 
     def session_requested(self) -> asyncssh.SSHServerProcess[bytes] | bool:
-        return self._signed_in and asyncssh.SSHServerProcess(
-            partial(relay, self._line, self.has_room), None, 0, False
-        )
+        if not self._signed_in:
+            return False
+        run_command = partial(relay, self._line, self.has_room)
+        return asyncssh.SSHServerProcess(run_command, None, 0, False)
 
     def receive(self) -> None:
         loop = asyncio.get_running_loop()
-        match ipc.receive(self._line)[0]:
+        message, _ = ipc.receive(self._line)
+        match message:
             case Known() as known:
                 self._answers.pop(0).set_result(known)
             case Goodbye(reason):
@@ -208,11 +208,8 @@ class Server(asyncssh.SSHServer):
                 self._leave(reason)
             case _:
                 loop.remove_reader(self._line)
-                loop.call_later(
-                    LINGER_S if self._signed_in else 0,
-                    self._leave,
-                    "this node has stopped: try again",
-                )
+                delay_s = LINGER_S if self._signed_in else 0
+                loop.call_later(delay_s, self._leave, "this node has stopped: try again")
 
     def _leave(self, reason: str) -> None:
         with suppress(asyncssh.Error):

@@ -1,5 +1,4 @@
-"""Manages the fork server, a process that starts with the first connection and exits after an idle
-period.
+"""Manages the fork server, a process that starts with the first connection and exits when idle.
 
 No process has to be killed. Each one exits when its socket to the node closes, which also happens
 when the node dies.
@@ -49,6 +48,7 @@ class ForkServer:
         if self._idle is not None:
             self._idle.cancel()
         self._idle = asyncio.get_running_loop().call_later(IDLE_S, self.retire)
+
         ours, theirs = ipc.pair()
         with theirs:
             try:
@@ -66,7 +66,8 @@ class ForkServer:
             self._line.close()
         if self._idle is not None:
             self._idle.cancel()
-        self._line = self._idle = None
+        self._line = None
+        self._idle = None
 
     async def close(self) -> None:
         self.retire()
@@ -76,7 +77,8 @@ class ForkServer:
         line, theirs = ipc.pair()
         line.setblocking(False)
         line.send("\0".join(host_keys).encode())
-        self._processes.spawn(self._run(line, theirs)).add_done_callback(lambda _: theirs.close())
+        running = self._processes.spawn(self._run(line, theirs))
+        running.add_done_callback(lambda _: theirs.close())
         self._line = line
         return line
 
@@ -91,11 +93,10 @@ class ForkServer:
                 with suppress(TimeoutError):
                     async with asyncio.timeout(STARTED_S):
                         await process.wait()
-                self.problem = (
-                    "the SSH process does not start: see this node's log"
-                    if (process.returncode or 0) > 0
-                    else ""
-                )
+                if (process.returncode or 0) > 0:
+                    self.problem = "the SSH process does not start: see this node's log"
+                else:
+                    self.problem = ""
                 code = await process.wait()
                 if code:
                     log.error("ssh process ended", reason=f"exit code {code}")

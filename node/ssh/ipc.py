@@ -77,9 +77,8 @@ def pair() -> tuple[socket.socket, socket.socket]:
 def send(line: socket.socket, message: Packet, sockets: Sequence[socket.socket] = ()) -> bool:
     """Sends a message. Returns false if the other side has closed its socket or is not reading."""
     try:
-        socket.send_fds(
-            line, [msgspec.msgpack.encode(message)], [each.fileno() for each in sockets]
-        )
+        packet = msgspec.msgpack.encode(message)
+        socket.send_fds(line, [packet], [each.fileno() for each in sockets])
     except OSError:
         return False
     return True

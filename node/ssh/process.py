@@ -30,16 +30,22 @@ def main() -> None:
     os.nice(NICE)
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)  # the kernel reaps the children
     node = socket.socket(fileno=0)
-    options = options_of(node.recv(ipc.BYTES_MAX).decode().split("\0"))
+    host_keys = node.recv(ipc.BYTES_MAX).decode().split("\0")
+    options = options_of(host_keys)
     memory_bytes = psutil.Process().memory_info().data + MEMORY_BYTES
     gc.freeze()  # otherwise garbage collection in a child would copy every page
+
     while True:
         packet, descriptors, _, _ = socket.recv_fds(node, 1, 2)
         if not packet:
             return
-        if len(descriptors) == 2 and _fork():
-            node.close()
-            _child(options, memory_bytes, *(socket.socket(fileno=each) for each in descriptors))
+        if len(descriptors) == 2:
+            is_child = _fork()
+            if is_child:
+                node.close()
+                client = socket.socket(fileno=descriptors[0])
+                line = socket.socket(fileno=descriptors[1])
+                _child(options, memory_bytes, client, line)
         for each in descriptors:
             os.close(each)
 

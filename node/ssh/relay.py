@@ -1,5 +1,4 @@
-"""Relays one command's bytes between the client and the node, with back-pressure in both
-directions."""
+"""Relays one command's bytes between the client and the node, with back-pressure both ways."""
 
 import asyncio
 import socket
@@ -31,23 +30,22 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
     exits, their_exits = ipc.pair()
     with data, exits:
         with their_data, their_exits:
-            protocol = (
-                process.channel.get_environment_bytes().get(b"GIT_PROTOCOL", b"").decode("latin-1")
-            )
-            command = Command(
-                (process.command or process.subsystem or "")[:TEXT_MAX], protocol[:TEXT_MAX]
-            )
+            environment = process.channel.get_environment_bytes()
+            protocol = environment.get(b"GIT_PROTOCOL", b"").decode("latin-1")
+            requested = process.command or process.subsystem or ""
+            command = Command(requested[:TEXT_MAX], protocol[:TEXT_MAX])
             ipc.send(line, command, (their_data, their_exits))
         data.setblocking(False)
         exits.setblocking(False)
-        up, down, closed = map(
-            asyncio.create_task,
-            (_up(process, data), _down(process, data, exits, has_room), process.wait_closed()),
-        )
+
+        up = asyncio.create_task(_up(process, data))
+        down = asyncio.create_task(_down(process, data, exits, has_room))
+        closed = asyncio.create_task(process.wait_closed())
         await asyncio.wait((down, closed), return_when=asyncio.FIRST_COMPLETED)
         process.close()
         # Until the client has received all output, the node counts the command as running.
         await closed
+
         for task in (up, down):
             task.cancel()
         for task in (up, down):
@@ -67,7 +65,7 @@ async def _up(process: Process, data: socket.socket) -> None:
     loop = asyncio.get_running_loop()
     try:
         while piece := await process.stdin.read(ALL_BYTES):
-            # The node refused the command, but the client may send the rest of its input.
+            # If the node has refused the command, the client may still send the rest of its input.
             with suppress(ConnectionError):
                 await loop.sock_sendall(data, piece)
     finally:
@@ -86,6 +84,7 @@ async def _down(
             await has_room.wait()
             # Yield to the loop, since the calls above never block if both sides are fast.
             await asyncio.sleep(0)
+
     said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
     ended = said if isinstance(said, Exit) else NODE_GONE
     if ended.errors:
