@@ -188,20 +188,19 @@ def stamped(
     specify a different author, which imports need to do."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
-        return {
-            label: each
-            if each == before.get(label) or (cluster_admin and each.by)
-            else msgspec.structs.replace(each, by=by)
-            for label, each in after.items()
-        }
+        result = dict(after)
+        for label, each in after.items():
+            keeps_author = each == before.get(label) or (cluster_admin and each.by)
+            if not keeps_author:
+                result[label] = msgspec.structs.replace(each, by=by)
+        return result
 
     for name, after in list(changed.items()):
         if isinstance(after, RepositoryRecord):
             after = msgspec.structs.replace(after, jobs=stamp(access.named(name).jobs, after.jobs))
         if isinstance(after, User | RepositoryRecord):
-            changed[name] = msgspec.structs.replace(
-                after, keys=stamp(keys_of(access.records.get(name)), after.keys)
-            )
+            keys = stamp(keys_of(access.records.get(name)), after.keys)
+            changed[name] = msgspec.structs.replace(after, keys=keys)
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
@@ -219,23 +218,21 @@ def authority(access: AccessState, changed: Changed, caller: str) -> dict[RefNam
     """Returns the caller's own record if the change is to another cluster admin, who may be locking
     the caller out at the same moment. Writing that record back unchanged lets only one of the two
     succeed. Other admins cannot revoke each other through different records."""
-    others = (access.user(name) for name in changed if caller not in changed)
-    found = (
-        access.stored(tag_of(caller))
-        if access.user(caller) and any(each and each.admin for each in others)
-        else None
-    )
+    if not access.user(caller) or caller in changed:
+        return {}
+    if not any(user and user.admin for user in map(access.user, changed)):
+        return {}
+    found = access.stored(tag_of(caller))
     return {tag_of(caller): found.blob} if found else {}
 
 
 def _unique(record: Record | None) -> set[object]:
-    logins = subjects_of(record) if isinstance(record, User) else ()
-    teams = (
-        [(record.team.organization, record.team.name)]
-        if isinstance(record, Group) and record.team
-        else ()
-    )
-    return {*fingerprints_of(record), *logins, *teams}
+    unique: set[object] = set(fingerprints_of(record))
+    if isinstance(record, User):
+        unique.update(subjects_of(record))
+    if isinstance(record, Group) and record.team:
+        unique.add((record.team.organization, record.team.name))
+    return unique
 
 
 def check_issuers(access: AccessState, changed: Changed, known: Sequence[str]) -> None:
@@ -323,7 +320,8 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
             f"{name}: the field parts cannot be set: change members, grants or tokens instead"
         )
     named = {field: [*value] for field, value in fields.items() if isinstance(value, dict)}
-    # They must all differ.
+
+    # The labels in these fields must all differ.
     labels = [
         label for field in ("tokens", "keys", "jobs", "links") for label in named.get(field, ())
     ]
@@ -359,9 +357,8 @@ def _check(access: AccessState, changed: Changed) -> None:
         for label, token in tokens_of(after).items():
             if token == tokens_of(before).get(label):
                 continue
-            if secrets[token.sha256] > 1 or _is_held_elsewhere(
-                access, changed, token.sha256, (name, label)
-            ):
+            is_repeated = secrets[token.sha256] > 1
+            if is_repeated or _is_held_elsewhere(access, changed, token.sha256, (name, label)):
                 raise RecordRefused(
                     f"the token {name}/{label} has the same secret as another token: "
                     "create a new one"
@@ -437,10 +434,8 @@ def _check_keys(access: AccessState, changed: Changed) -> None:
                 public_key(key.key)
             except ValueError as error:
                 raise RecordRefused(str(error)) from error
-            others = [
-                *holders[key.fingerprint],
-                *(set(access.key_holders(key.fingerprint)) - changed.keys()),
-            ]
+            unchanged_holders = set(access.key_holders(key.fingerprint)) - changed.keys()
+            others = [*holders[key.fingerprint], *unchanged_holders]
             others.remove(name)
             if name in others:
                 raise RecordRefused(f"this SSH key already belongs to {name}, under another name")
@@ -469,10 +464,8 @@ def _check_size(name: str, before: Record | None, after: Record | None) -> None:
         most, advice = ENTRIES_MAX[field]
         if len(entries) > max(most, len(collections_of(before).get(field, ()))):
             raise RecordRefused(f"{name} can have at most {most} {field}: {advice}")
-    if (
-        size_of(with_fields(after, {field: {} for field in collections_of(after)}))
-        > RECORD_BYTES_MAX
-    ):
+    without_entries = with_fields(after, {field: {} for field in collections_of(after)})
+    if size_of(without_entries) > RECORD_BYTES_MAX:
         raise RecordRefused(
             f"{name} has more than {RECORD_BYTES_MAX} bytes of settings: remove unused keys, "
             "CI jobs or protection rules"

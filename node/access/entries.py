@@ -102,9 +102,9 @@ class Entries(Mapping[str, Value]):
                 yield key, value
 
     def _stored_keys(self, start: str) -> Iterator[str]:
-        while self.source is not None and (
-            keys := self.source.entry_keys(self.part.id, start, PAGE)
-        ):
+        if self.source is None:
+            return
+        while keys := self.source.entry_keys(self.part.id, start, PAGE):
             yield from keys
             start = keys[-1]
 

@@ -57,17 +57,19 @@ def with_names(record: Mapping[str, Any], present: Callable[[str], str]) -> dict
 def _rule_with_names(rule: object, present: Callable[[str], str]) -> object:
     if not isinstance(rule, dict):
         return rule
-    lists = {
-        field: names for field in NAME_LISTS if isinstance(names := rule.get(field), list | tuple)
-    }
-    return rule | {
-        field: list(dict.fromkeys(map(present, names)))
-        for field, names in lists.items()
-        if all(isinstance(name, str) for name in names)
-        and any(present(name) != name for name in names)
-    }
+    result = dict(rule)
+    for field in NAME_LISTS:
+        names = rule.get(field)
+        if not isinstance(names, list | tuple):
+            continue
+        is_valid = all(isinstance(name, str) for name in names)
+        if is_valid and any(present(name) != name for name in names):
+            result[field] = list(dict.fromkeys(map(present, names)))
+    return result
 
 
 def _rank(role: object) -> int:
     """Ranks an invalid role highest, so that it is refused."""
-    return -1 if role is None else ROLES.index(role) if role in ROLES else len(ROLES)
+    if role is None:
+        return -1
+    return ROLES.index(role) if role in ROLES else len(ROLES)

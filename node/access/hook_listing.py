@@ -66,21 +66,21 @@ def page(access: AccessState, who: Who, after: str, limit: int) -> tuple[list[Na
     found: list[Named] = []
     if not after or after.startswith(PREFIX):
         owned = (access.names(Term.HOOK_OWNER, owner, after) for owner in owners)
-        found, following = _by_name(
-            access, who, merge(access.names(Term.HOOK_MAKER, who.holder, after), *owned), limit
-        )
+        created = access.names(Term.HOOK_MAKER, who.holder, after)
+        found, following = _by_name(access, who, merge(created, *owned), limit)
         if following:
             return found, following
         after = "!"  # sorts before every repository
     granted = _distinct(merge(*(access.names(Term.GRANTEE, holder, after) for holder in holders)))
     for number, repository in enumerate(granted):
-        hooks = [
-            (name, shown)
-            for name, hook in of_pattern(access, repository)
-            if hook.by != who.holder
-            and owners.isdisjoint(scope.partition("/")[0] for scope in hook.scopes)
-            if (shown := visible(access, who, name, hook)) and min(shown.repos) == repository
-        ]
+        hooks: list[Named] = []
+        for name, hook in of_pattern(access, repository):
+            hook_owners = (scope.partition("/")[0] for scope in hook.scopes)
+            if hook.by == who.holder or not owners.isdisjoint(hook_owners):
+                continue  # It has been listed by its name.
+            shown = visible(access, who, name, hook)
+            if shown and min(shown.repos) == repository:
+                hooks.append((name, shown))
         if number == GRANTS_MAX or (found and len(found) + len(hooks) > limit):
             return found, after
         found = [*found, *hooks]

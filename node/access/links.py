@@ -109,7 +109,8 @@ def removing(links: Links, issuer: str, subject: str) -> LinksPatch:
     If that was the first link, another one takes its label."""
     linked = at(links, issuer)
     patch: LinksPatch = {label: None for label, each in linked.items() if each == subject}
-    if issuer in patch and (heir := next((label for label in linked if label not in patch), None)):
+    heir = next((label for label in linked if label not in patch), None)
+    if issuer in patch and heir:
         patch |= {issuer: linked[heir], heir: None}
     return patch
 

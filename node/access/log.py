@@ -92,9 +92,9 @@ class Selection(NamedTuple):
         )
 
     def has(self, change: RecordChange) -> bool:
-        return (change.repository or change.name) in self.ids or not self.patterns.isdisjoint(
-            hooked_by(change)
-        )
+        if (change.repository or change.name) in self.ids:
+            return True
+        return not self.patterns.isdisjoint(hooked_by(change))
 
 
 def updates_of(change: Change) -> Iterator[RefUpdate]:
@@ -149,8 +149,9 @@ def _repository_ids(
     unknown = None
     for update in _entry_updates(request):
         for oid in {update.old, update.new} - {ZERO_OID}:
+            key = str(key_of(update.ref))
             try:
-                key, listing = str(key_of(update.ref)), decode_entry(blobs.get(oid, b"")).listing
+                listing = decode_entry(blobs.get(oid, b"")).listing
             except msgspec.DecodeError:
                 unknown = ""
                 continue
@@ -170,7 +171,8 @@ def touched_by(request: Request) -> tuple[Touched, Touched]:
 def by_part(tags: Iterable[tuple[RefName, Oid]]) -> Touched:
     found: dict[str, dict[str, Oid]] = {}
     for tag, oid in tags:
-        if oid != ZERO_OID and (entry := entry_of(tag)):
+        entry = entry_of(tag) if oid != ZERO_OID else None
+        if entry:
             found.setdefault(entry[1], {})[entry[2]] = oid
     return found
 

@@ -88,10 +88,11 @@ def with_tokens(
         check_level(changed.get(holder), level)
         return changed
 
+    if not patches:
+        return {}, {}
+    combined = {name: token for patch in patches for name, token in patch.items()}
     try:
-        return applied(
-            {name: token for patch in patches for name, token in patch.items()}
-        ) if patches else {}, {}
+        return applied(combined), {}
     except RecordRefused:
         pass  # the loop below finds out which patches are at fault
     changed: Changed = {}

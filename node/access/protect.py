@@ -95,20 +95,18 @@ def inherited(access: AccessState, repository: RepoId) -> Inherited:
 def of_owner(access: AccessState, owner: OwnerId) -> Inherited:
     owner = OwnerId(access.present_owner(owner))
     record = access.record(owner)
-    return Inherited(
-        owner,
-        _UNREADABLE
-        if record is None and tag_of(owner) in access.unreadable
-        else protect_of(record),
-    )
+    if record is None and tag_of(owner) in access.unreadable:
+        return Inherited(owner, _UNREADABLE)
+    return Inherited(owner, protect_of(record))
 
 
 def rules_of(access: AccessState, repository: RepoId) -> list[Rule]:
-    """Returns every rule that applies to the repository with this ID. The inherited rules come
-    last."""
+    """Returns the rules that apply to the repository with this ID, the inherited ones last."""
     own = {**ALWAYS, **access.repository(repository).protect}
-    owner, rules = inherited(access, repository)
-    return [*(Rule(*each) for each in own.items()), *(Rule(*each, owner) for each in rules.items())]
+    owner, owner_rules = inherited(access, repository)
+    rules = [Rule(pattern, protection) for pattern, protection in own.items()]
+    rules += [Rule(pattern, protection, owner) for pattern, protection in owner_rules.items()]
+    return rules
 
 
 def refused(
@@ -136,9 +134,8 @@ def refused(
             and is_being_restored(refs)
             and right_of(access, who, CLUSTER) >= Right.ADMIN
         )
-        _Rules(access, who, repository, head, refs, owners).check(
-            _not_restored(updates, refs, found, restores=restores), found
-        )
+        owner_rules = _Rules(access, who, repository, head, refs, owners)
+        owner_rules.check(_not_restored(updates, refs, found, restores=restores), found)
     return found
 
 
@@ -178,32 +175,31 @@ class _Rules:
         self._refs = refs
         self._owner = OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
-        self._may_lift = (right_of(access, who, self._owner) if self._owner else has) >= Right.ADMIN
+        right_to_rules = right_of(access, who, self._owner) if self._owner else has
+        self._may_lift = right_to_rules >= Right.ADMIN
         is_among = partial(lists_client, access, who, has)
-        self._push, self._force = (
-            self._lookup(
-                (rule, f"{rule.protected}: {_needs(how, names, who)}")
-                for rule in rules
-                if not is_among(names := getattr(rule.protection, how))
-            )
-            for how in ("push", "force")
-        )
+
+        def refusals(action: str) -> Iterator[tuple[Rule, str]]:
+            for rule in rules:
+                names = getattr(rule.protection, action)
+                if not is_among(names):
+                    yield rule, f"{rule.protected}: {_needs(action, names, who)}"
+
+        self._push = self._lookup(refusals("push"))
+        self._force = self._lookup(refusals("force"))
+
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
-        self._strict = self._lookup(
-            (rule, f"{rule.protected}: {_STRICT}") for rule in checking if rule.protection.strict
-        )
-        self._kept = self._lookup(
-            (rule, f"{rule.protected}: {_UNDELETABLE}")
-            for rule in checking
-            if rule.protection.strict
-        )
+        strict = [rule for rule in checking if rule.protection.strict]
+        self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in strict)
+        self._kept = self._lookup((rule, f"{rule.protected}: {_UNDELETABLE}") for rule in strict)
         self._required = [
             (self._lookup([(rule, "yes")]), _required_by(rule.protection)) for rule in checking
         ]
-        self._keeps_head = any(
-            rule.pattern == "HEAD" and rule.protection.statuses for rule in checking
-        ) or (not self._may_lift and any(rule.owner and rule.pattern == "HEAD" for rule in rules))
+
+        checks_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking)
+        inherits_head = any(rule.owner and rule.pattern == "HEAD" for rule in rules)
+        self._keeps_head = checks_head or (inherits_head and not self._may_lift)
 
     def check(
         self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()
@@ -221,16 +217,16 @@ class _Rules:
             return self._push(ref)
 
         for update in updates:
-            ref, hidden = update.ref, self._hidden(update)
+            ref = update.ref
+            hidden = self._hidden(update)
             why = push(ref)
             for each in hidden:
                 barred = push(each) or self._refuses_hiding(ref, each)
                 if barred and not why:
                     why = f"its name would hide {each}, which is {barred}"
             if not why and update.old != ZERO_OID:
-                rewound = self._force(ref) or (
-                    self._undeletable(ref) if update.deletes else self._strict(ref)
-                )
+                strict_refusal = self._undeletable if update.deletes else self._strict
+                rewound = self._force(ref) or strict_refusal(ref)
                 if update.deletes or ref.startswith("refs/tags/"):
                     why = rewound or (_KEEPS_HEAD if self._keeps_head and ref == self._head else "")
                 elif rewound:
@@ -263,9 +259,8 @@ class _Rules:
         if update.deletes or self._may_lift:
             return []
         existing = (name for name in namesakes(update.ref, self._head) if name in self._refs)
-        hidden = [
-            name for name in existing if self._refs[name].oid != (update.peeled or update.new)
-        ]
+        target = update.peeled or update.new
+        hidden = [name for name in existing if self._refs[name].oid != target]
         tracked = tracked_as(update.ref, self._head)
         return [*hidden, tracked] if tracked else hidden
 
@@ -276,27 +271,25 @@ class _Rules:
         if not by_pattern:
             return lambda ref: ""
         direct = lookup(by_pattern)
-        shadowed = lookup(
-            {
-                shadow: value
-                for pattern, value in by_pattern.items()
-                if (shadow := _shadow_of(pattern))
-            }
-        )
-        return lambda ref: (
-            direct(ref) or ("" if ref.startswith(STANDARD_NAMESPACES) else shadowed(ref))
-        )
+        shadows = {_shadow_of(pattern): value for pattern, value in by_pattern.items()}
+        shadowed = lookup({shadow: value for shadow, value in shadows.items() if shadow})
+
+        def value_of(ref: RefName) -> str:
+            value = direct(ref)
+            if value or ref.startswith(STANDARD_NAMESPACES):
+                return value
+            return shadowed(ref)
+
+        return value_of
 
     def _pattern(self, rule: Rule) -> str:
         """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it.
         An inherited rule, or one that requires statuses, then covers them all."""
         if rule.pattern != "HEAD":
             return rule.pattern
-        return (
-            "refs/heads/*"
-            if self._head not in self._refs and (rule.owner or rule.protection.statuses)
-            else self._head
-        )
+        if self._head not in self._refs and (rule.owner or rule.protection.statuses):
+            return "refs/heads/*"
+        return self._head
 
 
 def mentions_restore(updates: Iterable[RefUpdate], refs: Mapping[RefName, Ref]) -> bool:
@@ -350,12 +343,10 @@ def _shadow_of(pattern: str) -> str:
 
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:
-    said = f"{how} needs {' or '.join(names) or 'another rule'}"
-    return (
-        f"{said}; no SSH key acts as admin, but a rule may name accounts"
-        if who.noun == "key" and "admin" in names
-        else said
-    )
+    reason = f"{how} needs {' or '.join(names) or 'another rule'}"
+    if who.noun == "key" and "admin" in names:
+        reason += "; no SSH key acts as admin, but a rule may name accounts"
+    return reason
 
 
 def lists_client(access: AccessState, who: Who, has: Right, names: Iterable[str]) -> bool:

@@ -49,8 +49,8 @@ ACCESS_REPOSITORY = RepositoryName(SYSTEM, "access")
 
 RESERVED = frozenset(
     f"""{SYSTEM} operator anonymous everybody all read write admin
-    access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos scrub snapshots tokens
-    transactions whoami robots.txt favicon.ico""".split()
+    access drill health hooks livez openapi.json problems readyz rejoin repair replicate repos
+    scrub snapshots tokens transactions whoami robots.txt favicon.ico""".split()
 )
 """Names that no account or group may use, because they have a special meaning in records, history
 or URLs."""
@@ -64,8 +64,9 @@ RULES_MAX = 100
 """The maximum number of protected patterns per repository or owner.
 Every node loads all of them when it reads the record."""
 
-CONTEXTS_MAX, CONTEXT_LENGTH_MAX = 100, 255
-"""The limits on the statuses that one rule requires."""
+CONTEXTS_MAX = 100
+"""How many statuses one rule may require."""
+CONTEXT_LENGTH_MAX = 255
 
 NAME_LISTS = ("push", "force", "bypass", "reporters")
 """The fields of a protection rule that list roles, accounts and groups."""
@@ -81,8 +82,10 @@ RECORD_BYTES_MAX = 48 * 1024
 """With this limit, a record always fits into a prepare message.
 Entries in parts do not count (``parts.py``)."""
 INLINE_TOKENS_MAX = 100
-ABOUT_MAX, SHORT_ABOUT_MAX = 350, 160
-"""The maximum length of a description, and the maximum without ``Feature.LONG_DESCRIPTIONS``."""
+ABOUT_MAX = 350
+"""The maximum length of a description."""
+SHORT_ABOUT_MAX = 160
+"""The maximum without ``Feature.LONG_DESCRIPTIONS``."""
 
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters.
@@ -300,7 +303,9 @@ class RepositoryRecord(_Strict, frozen=True):
 
     @property
     def visibility(self) -> Visibility:
-        return "public" if self.public else "internal" if self.internal else "private"
+        if self.public:
+            return "public"
+        return "internal" if self.internal else "private"
 
 
 Record = User | Group | Removed | RepositoryRecord | Hook
@@ -348,7 +353,8 @@ def check_level(record: Record | None, level: int) -> None:
     """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the
     record."""
     for feature, what, used in _features_of(record):
-        if used and (refusal := feature.refusal(what, level)):
+        refusal = feature.refusal(what, level) if used else ""
+        if refusal:
             raise RecordRefused(refusal)
     for pattern in protect_of(record).keys() - {"HEAD"}:
         check_ref_level(pattern, level)

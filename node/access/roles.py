@@ -69,12 +69,10 @@ def accounts_of(
     names = ((name for name, _ in parts.after(each, after)) for each in lists)
     for name, _ in groupby(merge(*names, access.names(Term.ADMIN, after=after))):
         account = access.present_owner(name)
-        if (
-            account != name
-            and (user := access.user(account))
-            and (user.admin or any(account in each for each in lists))
-        ):
-            continue  # the account is listed under its present name
+        if account != name:
+            user = access.user(account)
+            if user and (user.admin or any(account in each for each in lists)):
+                continue  # The account is listed under its present name.
         holder = role_of_account(access, repository, account)
         if holder:
             yield name, holder

@@ -117,10 +117,9 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
 
 def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
-    if right > Right.READ and (
-        on == ACCESS_REPOSITORY.key
-        or (holder != CLUSTER and (on in RESERVED or on.startswith(f"{SYSTEM}/")))
-    ):
+    is_reserved = on in RESERVED or on.startswith(f"{SYSTEM}/")
+    is_read_only = on == ACCESS_REPOSITORY.key or (is_reserved and holder != CLUSTER)
+    if right > Right.READ and is_read_only:
         return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
         return (
@@ -250,26 +249,32 @@ def identify(
         return _holder_of_key(access, credential.key, now)
     if credential.actor:
         return _actor(access, credential.actor, credential.expired)
-    if not credential.sha256:
-        return (
-            _hook_of(access, access.present_owner(credential.maker))
-            if credential.maker
-            else ANONYMOUS
-        )
-    held = access.token(credential.sha256)
+    if credential.sha256:
+        return _holder_of_token(access, credential.sha256, now)
+    if credential.maker:
+        return _hook_of(access, access.present_owner(credential.maker))
+    return ANONYMOUS
+
+
+def _holder_of_token(access: AccessState, sha256: str, now: datetime) -> Who:
+    held = access.token(sha256)
     if held is None:
-        return Who(
-            "unknown", Right.NONE, problem="this token is unknown or was revoked: use another one"
-        )
+        problem = "this token is unknown or was revoked: use another one"
+        return Who("unknown", Right.NONE, problem=problem)
     holder, name, token = held
     problem = _disabled(access, holder)
     if token.ended(now):
-        problem = (
-            f"the token {holder}/{name} ended on {token.expires_at or token.ends}: use another one"
-        )
-    may = Right.NONE if problem else RIGHTS[token.may]
+        end = token.expires_at or token.ends
+        problem = f"the token {holder}/{name} ended on {end}: use another one"
     return Who(
-        f"{holder}/{name}", may, holder, token.ends, problem, "token", token.refs, token.expires_at
+        name=f"{holder}/{name}",
+        may=Right.NONE if problem else RIGHTS[token.may],
+        holder=holder,
+        ends=token.ends,
+        problem=problem,
+        noun="token",
+        refs=token.refs,
+        expires_at=token.expires_at,
     )
 
 
@@ -281,24 +286,23 @@ def _holder_of_key(access: AccessState, fingerprint: str, now: datetime) -> Who:
         if key.fingerprint == fingerprint
     ]
     if len(found) != 1:  # never guess between several holders (S3)
-        problem = (
-            "has several holders: ask a cluster admin"
-            if found
-            else "is unknown or was removed: use another one"
-        )
+        if found:
+            problem = "has several holders: ask a cluster admin"
+        else:
+            problem = "is unknown or was removed: use another one"
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
-    ((holder, name, key),) = found
+    holder, name, key = found[0]
     problem = _disabled(access, holder)
     if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
     return Who(
-        f"{holder}/{name}",
-        Right.NONE if problem else RIGHTS[key.may],
-        holder,
-        key.ends,
-        problem,
-        "key",
-        key.refs,
+        name=f"{holder}/{name}",
+        may=Right.NONE if problem else RIGHTS[key.may],
+        holder=holder,
+        ends=key.ends,
+        problem=problem,
+        noun="key",
+        refs=key.refs,
     )
 
 
@@ -309,11 +313,11 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
     if holder == "operator":
         return Who(actor, Right.OPERATOR, CLUSTER)
     # The account or the repository may have been renamed since.
-    holder = (
-        access.lists.subject(access.lists.id_of(holder))
-        if "/" in holder
-        else access.present_owner(holder)
-    )
+    if "/" in holder:
+        holder = access.lists.subject(access.lists.id_of(holder))
+    else:
+        holder = access.present_owner(holder)
+
     record = access.records.get(holder)
     user = access.user(holder)
     problem = _disabled(access, holder)
@@ -334,9 +338,9 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
 
 def _disabled(access: AccessState, holder: str) -> str:
     user = access.user(holder)
-    return (
-        f"the account {holder} is disabled: ask a cluster admin" if user and user.disabled else ""
-    )
+    if user and user.disabled:
+        return f"the account {holder} is disabled: ask a cluster admin"
+    return ""
 
 
 def _hook_of(access: AccessState, maker: str) -> Who:
@@ -350,16 +354,16 @@ def link_of(access: AccessState, login: Login) -> Link | None:
     for subject in links.candidates(login.subject, login.user_id):
         for name in access.subject_holders(login.issuer, subject):
             user = access.user(name)
-            if user and (
-                label := links.admitting(user.links, login.issuer, subject, login.user_id)
-            ):
+            if not user:
+                continue
+            label = links.admitting(user.links, login.issuer, subject, login.user_id)
+            if label:
                 return Link(name, label, subject)
     return None
 
 
 def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
-    """Identifies a login as its linked account or, if no account is linked, as a matching CI
-    job."""
+    """Identifies a login as its linked account, or else as a matching CI job."""
     issuer = login.issuer
     subject = login.subject
     link = link_of(access, login)
@@ -421,39 +425,33 @@ def decide(
     creates = isinstance(on, Creation)
     shown = requested_name(on).key if isinstance(on, RepositoryName) else key
     on = access.lists.subject(key) if access.lists.enabled else key
+
     who = identify(access, credential, now, on, shown)
-    if credential.only and who.may > (
-        most := credential.only[1]
-        if credential.only[0] == access.lists.home_id(key)
-        else Right.NONE
-    ):
-        who = replace(who, may=most, noun="ticket of")
+    if credential.only:
+        repository, ticket_right = credential.only
+        most = ticket_right if repository == access.lists.home_id(key) else Right.NONE
+        if who.may > most:
+            who = replace(who, may=most, noun="ticket of")
+
     has = _highest(access, who.holder, on)
     closed = _closed(access, who.holder, right, on)
-    if (
-        creates
-        and has is Right.WRITE
-        and isinstance(group := access.records.get(on), Group)
-        and group.writers_create
-    ):
-        has = Right.ADMIN
+    if creates and has is Right.WRITE:
+        group = access.records.get(on)
+        if isinstance(group, Group) and group.writers_create:
+            has = Right.ADMIN
     if min(has, who.may) >= right and not closed:
         return Decision(Ruling.ALLOWED, who)
-    needs = (
-        "this needs an account"
-        if on == SELF
-        else f"this needs {right} on {'the cluster' if on == CLUSTER else shown}"
-    )
+
+    # The request is refused. The rest chooses what the client is told.
+    target = "the cluster" if on == CLUSTER else shown
+    needs = "this needs an account" if on == SELF else f"this needs {right} on {target}"
     if who is ANONYMOUS:
         return Decision(Ruling.UNIDENTIFIED, who, f"{needs}: sign in with a token")
     if credential.unsure:
         return Decision(Ruling.UNKNOWN, who, credential.unsure)
     if access.unreadable:
-        return Decision(
-            Ruling.UNKNOWN,
-            who,
-            "this node cannot read every access record: try again, or ask another node",
-        )
+        reason = "this node cannot read every access record: try again, or ask another node"
+        return Decision(Ruling.UNKNOWN, who, reason)
     if who.problem:
         return Decision(Ruling.UNIDENTIFIED, who, who.problem)
     if has < Right.FETCH and ("/" in on or on.startswith(PREFIX)):
@@ -461,16 +459,10 @@ def decide(
     if closed:
         return Decision(Ruling.FORBIDDEN, who, closed)
     if has >= right:
-        return Decision(
-            Ruling.FORBIDDEN,
-            who,
-            f"{needs}, and the {who.noun} {who.name} allows only {who.may}: use another one",
-        )
-    return Decision(
-        Ruling.FORBIDDEN,
-        who,
-        f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}",
-    )
+        reason = f"{needs}, and the {who.noun} {who.name} allows only {who.may}: use another one"
+    else:
+        reason = f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}"
+    return Decision(Ruling.FORBIDDEN, who, reason)
 
 
 def warning(who: Who, now: datetime) -> str:
@@ -495,10 +487,8 @@ def hidden(who: Who, repository: Name) -> Decision:
 def right_of(access: AccessState, who: Who, on: Name) -> Right:
     """Returns a client's right on ``on``, for filtering lists.
     Pass a repository's ID, and a ``who`` from this state."""
-    return min(
-        who.may,
-        _highest(access, who.holder, access.lists.subject(on) if access.lists.enabled else on),
-    )
+    name = access.lists.subject(on) if access.lists.enabled else on
+    return min(who.may, _highest(access, who.holder, name))
 
 
 def right_to_record(access: AccessState, who: Who, name: Name) -> Right:

@@ -51,13 +51,14 @@ class Search:
         texts = [text for text in self.texts if not ("name" in self.fields and text in name)]
         if not texts:
             return True
-        about = record.about * ("description" in self.fields)
-        topics = record.topics * ("topics" in self.fields)
+        about = record.about if "description" in self.fields else ""
+        topics = record.topics if "topics" in self.fields else ()
         words = words_of(" ".join((about, *topics)))
-        return all(
-            (wanted := words_of(text)) and all(_has(words, each) for each in wanted)
-            for text in texts
-        )
+        for text in texts:
+            wanted = words_of(text)
+            if not wanted or not all(_has(words, each) for each in wanted):
+                return False
+        return True
 
     @property
     def keys(self) -> Sequence[str]:
@@ -100,10 +101,12 @@ def _having(access: AccessState, texts: Sequence[str], after: str, start: str) -
     if len(texts) == 1:
         yield from access.names(Term.WORD, texts[0], after, start)
         return
-    while all(
-        following := [next(access.names(Term.WORD, text, after, start), "") for text in texts]
-    ):
-        yield (after := max(following))
+    while True:
+        following = [next(access.names(Term.WORD, text, after, start), "") for text in texts]
+        if not all(following):
+            return
+        after = max(following)
+        yield after
 
 
 def _owned(owners: Sequence[str], names: Names, after: str, start: str) -> Iterator[str]:

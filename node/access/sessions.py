@@ -21,19 +21,23 @@ LOGIN_S = 12 * 3600
 """The lifetime of a login session.
 It is short, as removals and group changes at the issuer are seen only at sign-in."""
 
-ATTEMPT, ATTEMPT_S = Form("sign-in", 7), 600
-"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``), and the cookie's
-lifetime."""
-CONFIRMATION, CONFIRMATION_S = Form("confirmation", 2), 300
-"""The cookie that proves that the user has just signed in again, and its lifetime.
+ATTEMPT = Form("sign-in", 7)
+"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``)."""
+ATTEMPT_S = 600
+
+CONFIRMATION = Form("confirmation", 2)
+"""The cookie that proves that the user has just signed in again.
 Forms that widen access require it."""
+CONFIRMATION_S = 300
 
 _FORM = Form("session", 2)
 _LOGIN = Form("login", 3)
 
 
 def lifetime_s(credential: Credential) -> int:
-    return OPERATOR_S if credential.operator else LOGIN_S if credential.login else ACCOUNT_S
+    if credential.operator:
+        return OPERATOR_S
+    return LOGIN_S if credential.login else ACCOUNT_S
 
 
 def begin(credential: Credential, cluster: str, node: NodeId, now_s: int, sign: Sign) -> str:

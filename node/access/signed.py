@@ -46,15 +46,15 @@ class Form:
     def open(self, text: str, cluster: str, now_ms: int, verify: Verify) -> Payload | None:
         """Returns the payload, or ``None`` if the text is forged or had expired by ``now_ms``."""
         try:
-            *said, signature = urlsafe_b64decode(text[:LENGTH_MAX] + "==").split(
-                b" ", 2 + self.words
-            )
-            node, ends_s, *words = (word.decode("ascii") for word in said)
-            if len(words) != self.words or now_ms >= (ends_ms := 1000 * (int(ends_s) + 1)):
+            decoded = urlsafe_b64decode(text[:LENGTH_MAX] + "==")
+            *fields, signature = decoded.split(b" ", 2 + self.words)
+            node, ends_s, *words = (field.decode("ascii") for field in fields)
+            ends_ms = 1000 * (int(ends_s) + 1)
+            if len(words) != self.words or now_ms >= ends_ms:
                 return None
-            genuine = verify(
-                check_node_id(node), self._statement(cluster, b" ".join(said)), signature
-            )
+            signer = check_node_id(node)
+            statement = self._statement(cluster, b" ".join(fields))
+            genuine = verify(signer, statement, signature)
             return Payload(words, ends_ms) if genuine else None
         except ValueError:
             return None

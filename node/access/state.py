@@ -60,7 +60,8 @@ A full cache takes about five times as much memory."""
 ENTRY_BYTES = 200
 """The size that each cached entry counts in addition to its blob."""
 ABSENT_MAX = 10_000
-FIRST_PAGE, PAGE = 8, 512
+PAGE = 512
+FIRST_PAGE = 8
 """A search first reads few terms, because most have one match."""
 
 _NAME = attrgetter("name")
@@ -112,7 +113,10 @@ class _Parts:
         self._cache = LruCache[RefName, tuple[bytes | None]](ABSENT_MAX)
 
     def entry(self, tag: RefName) -> bytes | None:
-        return (self._cache.get(tag) or self._cache.put(tag, (self._blobs.get(tag),)))[0]
+        cached = self._cache.get(tag)
+        if cached is None:
+            cached = self._cache.put(tag, (self._blobs.get(tag),))
+        return cached[0]
 
     def entry_keys(self, part: str, after: str, limit: int) -> list[str]:
         prefix = prefix_of(Term.ENTRY, part)
@@ -180,11 +184,10 @@ class AccessState:
             caches.absent.put(tag, True, 1 + len(tag) // ENTRY_BYTES)
             return None
         size = ENTRY_BYTES + len(blob)
-        return caches.stored.put(
-            tag,
-            _decoded.get((tag, blob)) or _decoded.put((tag, blob), Stored(tag, blob), size),
-            size,
-        )
+        stored = _decoded.get((tag, blob))
+        if stored is None:
+            stored = _decoded.put((tag, blob), Stored(tag, blob), size)
+        return caches.stored.put(tag, stored, size)
 
     def value(self, tag: RefName) -> Record | None:
         """Returns a tag's record, or ``None`` if the tag is absent, unreadable or not a record."""
@@ -196,14 +199,14 @@ class AccessState:
         if not getattr(record, "parts", None) or record is None:
             return record
         cache = self._caches.bound
-        return cache.get(stored.tag) or cache.put(
-            stored.tag, self.bound(record), ENTRY_BYTES + len(stored.blob)
-        )
+        size = ENTRY_BYTES + len(stored.blob)
+        return cache.get(stored.tag) or cache.put(stored.tag, self.bound(record), size)
 
     def bound(self, record: Some) -> Some:
         """Makes the parts of a decoded record readable.
         Records that the state returns are bound already."""
-        self._caches.parts = source = self._caches.parts or _Parts(self.blobs, self.index)
+        source = self._caches.parts or _Parts(self.blobs, self.index)
+        self._caches.parts = source
         return parts.bound(record, source)
 
     def find(self, kind: Term, text: str = "", after: str = "", start: str = "") -> Iterator[Found]:
@@ -211,9 +214,11 @@ class AccessState:
         names that sort after ``after`` and begin with ``start`` match. A name occurs once for each
         tag that has the term."""
         found = self._matches(kind, text, after, start)
-        if kind not in IN_PARTS or not (more := self._through_parts(kind, text, after, start)):
+        more = self._through_parts(kind, text, after, start) if kind in IN_PARTS else ()
+        if not more:
             return found
-        return (next(same) for _, same in groupby(merge(found, more, key=_NAME), key=_NAME))
+        by_name = groupby(merge(found, more, key=_NAME), key=_NAME)
+        return (next(matches) for _, matches in by_name)
 
     def _matches(self, kind: Term, text: str, after: str = "", start: str = "") -> Iterator[Found]:
         for term in self._terms(kind, text, after, start):
@@ -229,15 +234,10 @@ class AccessState:
         reached = ""
         while entry := next(self._matches(Term.IN_PART, in_part_text(kind, text), reached), None):
             reached = entry.name
-            holders.append(self.holder_of(reached))
-        return sorted(
-            (
-                each
-                for each in holders
-                if each and each.name > after and each.name.startswith(start)
-            ),
-            key=_NAME,
-        )
+            holder = self.holder_of(reached)
+            if holder and holder.name > after and holder.name.startswith(start):
+                holders.append(holder)
+        return sorted(holders, key=_NAME)
 
     def holder_of(self, part: str) -> Found | None:
         """Returns the record that names the part with this ID."""
@@ -253,11 +253,9 @@ class AccessState:
             return found or ()
         found = tuple(self.find(kind, text))
         if found:
-            caches.found.put(
-                key,
-                found,
-                sum(ENTRY_BYTES + len(each.blob) for f in found if (each := self.stored(f.tag))),
-            )
+            tags = (self.stored(each.tag) for each in found)
+            size = sum(ENTRY_BYTES + len(stored.blob) for stored in tags if stored)
+            caches.found.put(key, found, size)
         elif kind not in _CREDENTIALS:  # anybody can invent any number of credentials
             caches.absent.put(key, True, 1 + len(text) // ENTRY_BYTES)
         return found
@@ -276,10 +274,12 @@ class AccessState:
         end = f"{prefix}{start}\x7f"
         reached = f"{prefix}{after.partition(' ')[0]}!" if after else prefix
         if start:
-            # Sorts directly before ``first``.
-            reached = max(reached, f"{first[:-1]}{chr(max(ord(first[-1]), 1) - 1)}\x7f")
+            previous_character = chr(max(ord(first[-1]), 1) - 1)
+            just_before_first = f"{first[:-1]}{previous_character}\x7f"
+            reached = max(reached, just_before_first)
         while True:
-            yield from (page := self.index.terms(reached, end, limit))
+            page = self.index.terms(reached, end, limit)
+            yield from page
             if len(page) < limit:
                 return
             reached = page[-1]
@@ -322,9 +322,9 @@ class AccessState:
         if stored.value is None:
             return _UNREADABLE
         record = self._record_in(stored)
-        return (
-            record if isinstance(record, RepositoryRecord) and stored.name == name else _NOTHING_SET
-        )
+        if isinstance(record, RepositoryRecord) and stored.name == name:
+            return record
+        return _NOTHING_SET
 
     def token(self, sha256: str) -> HeldToken | None:
         """Returns the token whose secret has this hash."""
@@ -334,7 +334,10 @@ class AccessState:
                     return HeldToken(found.name, name, token)
         for found in self.find_all(Term.TOKEN_ENTRY, sha256):
             holder = self.holder_of(found.name)
-            if holder and (entry := self._entry(found)) and isinstance(entry.value, Token):
+            if not holder:
+                continue
+            entry = self._entry(found)
+            if entry and isinstance(entry.value, Token):
                 return HeldToken(holder.name, entry.key, entry.value)
         return None
 
@@ -350,12 +353,10 @@ class AccessState:
         tokens = tokens_of(self.record(holder))
         if not isinstance(tokens, Entries):
             return (name for name, token in tokens.items() if token.expires_at and token.ended(now))
-        due = takewhile(
-            lambda found: int(found.name) <= now.timestamp(), self.find(Term.EXPIRY, tokens.part.id)
-        )
-        return (
-            entry.key for entry in map(self._entry, due) if entry and tokens[entry.key].ended(now)
-        )
+        by_expiry = self.find(Term.EXPIRY, tokens.part.id)
+        due = takewhile(lambda found: int(found.name) <= now.timestamp(), by_expiry)
+        entries = map(self._entry, due)
+        return (entry.key for entry in entries if entry and tokens[entry.key].ended(now))
 
     def admins_in(self, roles: Mapping[str, str]) -> Iterator[str]:
         """Yields, in order, the names that have the role ``admin`` among the members or the grants
@@ -380,13 +381,10 @@ class AccessState:
 
     def groups_of(self, account: str) -> Sequence[str]:
         """Returns the sorted names of the groups that an account is a member of."""
-        return sorted(
-            {
-                found.name
-                for name in self.names_of(account)
-                for found in self.find_all(Term.MEMBER, name)
-            }
-        )
+        groups: set[str] = set()
+        for name in self.names_of(account):
+            groups.update(found.name for found in self.find_all(Term.MEMBER, name))
+        return sorted(groups)
 
     def present_owner(self, name: str) -> str:
         """Maps the former name of an account or a group to its present one.
@@ -396,11 +394,8 @@ class AccessState:
 
     def names_of(self, owner: str) -> Sequence[str]:
         """Returns an owner's present name, followed by its former names."""
-        return (
-            (owner, *(found.name for found in self.find_all(Term.RENAMED, owner)))
-            if owner
-            else (owner,)
-        )
+        former = self.find_all(Term.RENAMED, owner) if owner else ()
+        return (owner, *(found.name for found in former))
 
     def all_names(self, name: str) -> Sequence[str]:
         """Like ``names_of``, but also takes a former name."""
@@ -416,10 +411,10 @@ class AccessState:
         """An owner's former name also leads to the repositories that never had it. For such a name,
         returns the one that the list knows. Otherwise returns an empty string."""
         owner = repository.partition("/")[0]
+        if self.present_owner(owner) == owner:
+            return ""
         lists = self.lists
-        for name in (
-            (repository, *self.spellings(repository)) if self.present_owner(owner) != owner else ()
-        ):
+        for name in (repository, *self.spellings(repository)):
             listing = lists.get(lists.id_of(name))
             if listing and listing.state == "live":
                 return "" if name == repository else name
@@ -427,11 +422,10 @@ class AccessState:
 
     def role_among(self, roles: Mapping[str, str], owner: str) -> str | None:
         """Returns the highest role that members or grants have under any name of this owner."""
-        return (
-            max(filter(None, map(roles.get, self.names_of(owner))), key=ROLES.index, default=None)
-            if roles
-            else None
-        )
+        if not roles:
+            return None
+        held = filter(None, map(roles.get, self.names_of(owner)))
+        return max(held, key=ROLES.index, default=None)
 
     @property
     def records(self) -> Mapping[str, Record]:
@@ -503,18 +497,19 @@ class _View(Mapping[Key, Item]):
 def term_changes(
     before: Mapping[RefName, bytes | None], after: Mapping[RefName, bytes | None]
 ) -> Changes:
-    """Returns the terms to add and remove when the blobs of these tags change from ``before`` to
-    ``after``."""
-    old, new = (
-        {
-            term
-            for tag, blob in blobs.items()
-            if blob is not None
-            for term in (_decoded.get((tag, blob)) or Stored(tag, blob)).terms
-        }
-        for blobs in (before, after)
-    )
+    """Returns the terms to add and to remove when the blobs of these tags change."""
+    old = _terms_of(before)
+    new = _terms_of(after)
     return dict.fromkeys(old - new, False) | dict.fromkeys(new - old, True)
+
+
+def _terms_of(blobs: Mapping[RefName, bytes | None]) -> set[str]:
+    terms: set[str] = set()
+    for tag, blob in blobs.items():
+        if blob is not None:
+            stored = _decoded.get((tag, blob)) or Stored(tag, blob)
+            terms.update(stored.terms)
+    return terms
 
 
 class StoredBlobs:

@@ -96,15 +96,10 @@ def successor(credential: Held, before: Record | None, after: Record | None) -> 
 
 
 def _all(record: Record | None) -> list[Held]:
-    logins = (
-        record.links
-        if isinstance(record, User)
-        else record.jobs
-        if isinstance(record, RepositoryRecord)
-        else {}
-    )
+    links = record.links if isinstance(record, User) else {}
+    jobs = record.jobs if isinstance(record, RepositoryRecord) else {}
     return [
         Held(label, value)
-        for each in (tokens_of(record), keys_of(record), logins)
+        for each in (tokens_of(record), keys_of(record), links, jobs)
         for label, value in each.items()
     ]

@@ -166,20 +166,21 @@ class Survey:
     def created_in_parts(self, after: str, in_trash: Callable[[str], Iterable[RepoId]]) -> Section:
         """Like ``created``, for the holders of many tokens.
         ``in_trash`` finds the deleted repository that has a part."""
-        for position in _merged(
-            self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names
-        ):
+        positions = (self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names)
+        for position in _merged(positions):
             part, _, label = position.partition("/")
             effects: list[Effect] = []
             holder = self.access.holder_of(part)
-            if holder and (token := tokens_of(holder.value).get(label)):
-                effects += self._credential(holder.name, label, token)
-            for repository in () if holder else in_trash(part):
-                token = tokens_of(saved_settings(self.access, repository)).get(label)
+            if holder:
+                token = tokens_of(holder.value).get(label)
                 if token:
-                    effects += self._credential(
-                        self.access.lists.name_of(repository).lower(), label, token, repository
-                    )
+                    effects += self._credential(holder.name, label, token)
+            else:
+                for repository in in_trash(part):
+                    token = tokens_of(saved_settings(self.access, repository)).get(label)
+                    if token:
+                        name = self.access.lists.name_of(repository).lower()
+                        effects += self._credential(name, label, token, repository)
             yield position, effects
 
     def _credentials(
@@ -199,12 +200,11 @@ class Survey:
     def _credential(
         self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None
     ) -> Iterator[Effect]:
-        if (
-            holder == self.name
-            or maker_of(held) not in self.names
-            or (not isinstance(held, Job) and held.ended(self._now))
-        ):
+        if holder == self.name or maker_of(held) not in self.names:
             return
+        if not isinstance(held, Job) and held.ended(self._now):
+            return
+
         kind, field, noun = _CREDENTIALS[type(held)]
         option = f"--{'repo' if '/' in holder else 'user'} {holder}"
         command = {
@@ -213,7 +213,8 @@ class Survey:
             "job": f"gitquorum repo job {holder} {label} --off",
         }[kind]
         text = f"the {noun} {label} of {holder}, which {self.name} created"
-        text += ", and which may have created other tokens" * (held.may == "all")
+        if held.may == "all":
+            text += ", and which may have created other tokens"
         if trashed:
             command = ""
             which = (
@@ -222,9 +223,16 @@ class Survey:
             text += f"; it works again if {which} leaves the trash"
         record = trashed or holder
         heir = {"by": f"{self._successor}/from-{self.name}"}
-        revocation, handover = ({record: {field: {label: change}}} for change in (None, heir))
         yield Effect(
-            "survives", kind, holder, label, text, command, revocation, handover, trashed=trashed
+            fate="survives",
+            kind=kind,
+            record=holder,
+            name=label,
+            text=text,
+            command=command,
+            revocation={record: {field: {label: None}}},
+            handover={record: {field: {label: heir}}},
+            trashed=trashed,
         )
 
     def hooks(self, after: str) -> Section:
@@ -247,34 +255,35 @@ class Survey:
         text = f"the webhook {short} to {hook.target}, for {patterns}"
         is_maker = hook.by in self.names
         serves_others = not (hook.repos and own.issuperset(hook.repos))
-        text += f", which {self.name} created" * is_maker
-        if stopped and (surviving := [each for each in hook.repos if each not in stopped]):
+        if is_maker:
+            text += f", which {self.name} created"
+        surviving = [each for each in hook.repos if each not in stopped]
+        if stopped and surviving:
             text += f"; it survives for {', '.join(surviving)}"
+
         revocation: Patch | None = None
-        if (is_maker and (self.removing or not stopped.issuperset(hook.repos))) or (
-            self.removing and not serves_others
-        ):
+        ends_with_owner = self.removing and not serves_others
+        if ends_with_owner or (is_maker and (self.removing or surviving)):
             revocation = {name: None}
-        handover = None
+
+        handover: Patch | None = None
+        can_be_owned = Feature.OWNED_HOOKS.allowed_at(self._level)
         if self._has_lapsed(hook):
             text += f"; only gitquorum hook adopt {short} resumes it"
-            text += ", once the upgrade is finalized" * (
-                not Feature.OWNED_HOOKS.allowed_at(self._level)
-            )
+            if not can_be_owned:
+                text += ", once the upgrade is finalized"
         elif serves_others and (is_maker or stopped - own):
-            handover = {
-                name: {"by": self._successor}
-                | ({"owned": True} if Feature.OWNED_HOOKS.allowed_at(self._level) else {})
-            }
+            ownership = {"owned": True} if can_be_owned else {}
+            handover = {name: {"by": self._successor, **ownership}}
         return Effect(
-            fate,
-            "hook",
-            name,
-            "",
-            text,
-            f"gitquorum hook remove {short}" if revocation else "",
-            revocation,
-            handover,
+            fate=fate,
+            kind="hook",
+            record=name,
+            name="",
+            text=text,
+            command=f"gitquorum hook remove {short}" if revocation else "",
+            revocation=revocation,
+            handover=handover,
         )
 
     def _has_lapsed(self, hook: Hook) -> bool:
@@ -491,17 +500,13 @@ class Survey:
         right = self._successor_right(record)
         lacking = ""
         for (where, each, action), names in lists.items():
-            if not {"read", "write"}.isdisjoint(names) or self._remaining.is_among(
-                successor, record, names
-            ):
+            admits_writers = "read" in names or "write" in names
+            if admits_writers or self._remaining.is_among(successor, record, names):
                 continue
-            if not own.isdisjoint(names) or (
-                (where, each) == (record, pattern) and set(ROLES).isdisjoint(names)
-            ):
-                patch.setdefault(where, {"protect": {}})["protect"].setdefault(each, {})[action] = [
-                    *names,
-                    successor,
-                ]
+            is_this_rule = (where, each) == (record, pattern)
+            if not own.isdisjoint(names) or (is_this_rule and set(ROLES).isdisjoint(names)):
+                rules = patch.setdefault(where, {"protect": {}})["protect"]
+                rules.setdefault(each, {})[action] = [*names, successor]
             elif not ("admin" in names and right >= Right.ADMIN):
                 lacking = (
                     f"the right to {action} in the rule for {each} of {where}; see: "
@@ -551,9 +556,8 @@ class Survey:
 
     def locked(self, repository: RepoId, lock: Lock) -> Effect:
         name = self.access.lists.name_of(repository)
-        command = (
-            f"gitquorum lfs unlock {name} {'-- ' * lock.path.startswith('-')}{quote(lock.path)}"
-        )
+        separator = "-- " if lock.path.startswith("-") else ""
+        command = f"gitquorum lfs unlock {name} {separator}{quote(lock.path)}"
         text = f"the lock on {lock.path} in {name}"
         return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
 
