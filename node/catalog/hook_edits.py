@@ -120,26 +120,20 @@ def migrated(access: AccessState, hook: Hook) -> Hook | None:
     result: Hook | None = replace(hook, owned=False)
     for pattern in hook.repos:
         listing = access.lists.get(access.lists.id_of(pattern))
-        if (
-            result
-            and listing
-            and (step := listing.last)
-            and step.at_ms > hook.since
-            and not access.lists.holder(pattern)
-        ):
-            if listing.state == "live" or listing.key != pattern:
-                result = without(result, [pattern])
-            else:
-                result = _retired(
-                    result,
-                    Deleted(
-                        listing.key, step.version, 0 if listing.state == "trash" else step.at_ms
-                    ),
-                )
-    return result and replace(
-        result,
-        owned=all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes),
-    )
+        if not (result and listing and listing.last):
+            continue
+        step = listing.last
+        if step.at_ms <= hook.since or access.lists.holder(pattern):
+            continue
+        if listing.state == "live" or listing.key != pattern:
+            result = without(result, [pattern])
+        else:
+            erased_ms = 0 if listing.state == "trash" else step.at_ms
+            result = _retired(result, Deleted(listing.key, step.version, erased_ms))
+    if result is None:
+        return None
+    owned = all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes)
+    return replace(result, owned=owned)
 
 
 def expired(hook: Hook, until_ms: int) -> Hook | None:

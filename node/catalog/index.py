@@ -99,7 +99,11 @@ class Index:
             return
         for term, present in changes.items():
             at = bisect_left(self._added, term)
-            self._added[at : at + (self._added[at : at + 1] == [term])] = [term] * present
+            is_listed = self._added[at : at + 1] == [term]
+            if present and not is_listed:
+                self._added.insert(at, term)
+            elif is_listed and not present:
+                del self._added[at]
 
     def mark_saved(self, changes: Changes) -> None:
         """Removes the saved changes from ``unsaved``, except for terms that have changed again
@@ -193,9 +197,8 @@ class IndexVersion:
                 undone = {
                     term: present for term, present in back.items() if after < term < before
                 } | undone
-            found = (FrozenIndex(self._index, undone) if undone else self._index).terms(
-                after, before, limit
-            )
+            index = FrozenIndex(self._index, undone) if undone else self._index
+            found = index.terms(after, before, limit)
             # Otherwise the index has changed while this thread was reading it.
             if newest._later is None:
                 return found

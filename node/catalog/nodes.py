@@ -93,23 +93,24 @@ class NodeList(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         """Takes over the replaced keys and the removals of ``other``, so that no list brings a
         retired key back (I8). The version grows in that case, so that heartbeats spread the
         result."""
-        replaced = {
-            node: replace(record, public_keys=newer.public_keys, retired_keys=newer.retired_keys)
-            for node, record in self.nodes.items()
-            if (newer := other.nodes.get(node)) and newer.public_keys and record.public_keys
-            if set(record.public_keys) <= set(newer.retired_keys)
-            and set(newer.public_keys).isdisjoint(record.retired_keys)
-        }
+        replaced = {}
+        for node, record in self.nodes.items():
+            newer = other.nodes.get(node)
+            if not (newer and newer.public_keys and record.public_keys):
+                continue
+            is_retired = set(record.public_keys) <= set(newer.retired_keys)
+            if is_retired and set(newer.public_keys).isdisjoint(record.retired_keys):
+                replaced[node] = replace(
+                    record, public_keys=newer.public_keys, retired_keys=newer.retired_keys
+                )
         replaced |= {
             node: other.nodes[node]
             for node in other.having("removed")
             if node in self.admitted - {*self.having("removed")}
         }
-        return (
-            replace(self, version=self.version + 1, nodes={**self.nodes, **replaced})
-            if replaced
-            else self
-        )
+        if not replaced:
+            return self
+        return replace(self, version=self.version + 1, nodes={**self.nodes, **replaced})
 
     def has_admitted_more(self, other: "NodeList") -> bool:
         """Whether this list has an admitted node that ``other`` lacks.

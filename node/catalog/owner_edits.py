@@ -57,7 +57,9 @@ def renamed(access: AccessState, old: str, new: str) -> Tags:
     former = [name for name in access.names_of(old) if name != new]
     if access.stored(tag_of(new)) and access.present_owner(new) != old:
         raise RecordRefused(f"the name {new} is in use, or was used before: choose another one")
-    if new not in access.names_of(old) and (hook := next(access.names(Term.HOOK_OWNER, new), "")):
+    is_own_name = new in access.names_of(old)
+    hook = "" if is_own_name else next(access.names(Term.HOOK_OWNER, new), "")
+    if hook:
         raise RecordRefused(
             f"the webhook {hook.removeprefix(PREFIX)} covers {new}: remove it first, "
             "or choose another name"
@@ -90,10 +92,9 @@ def mentions_replaced(access: AccessState, former: str) -> Tags:
     for name in islice(mentions(access, former), CHANGED_MAX):
         record = access.record(name)
         assert record is not None, "a search returns only readable records"
-        tags |= parts.tags_of({name: _with_present_name(access, name, record, former)}) | touched(
-            access.lists, name
-        )
-        size_bytes = size_bytes + len(tags[tag_of(name)] or b"")
+        tags |= parts.tags_of({name: _with_present_name(access, name, record, former)})
+        tags |= touched(access.lists, name)
+        size_bytes += len(tags[tag_of(name)] or b"")
         if size_bytes > CHANGED_BYTES_MAX:
             break
     return tags

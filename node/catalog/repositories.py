@@ -26,10 +26,13 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.model.table import Table
 
-ENTRY_PREFIX, CLUSTER_PREFIX = LIST_PREFIXES = "refs/tags/list/", "refs/tags/cluster/"
+ENTRY_PREFIX = "refs/tags/list/"
+CLUSTER_PREFIX = "refs/tags/cluster/"
+LIST_PREFIXES = (ENTRY_PREFIX, CLUSTER_PREFIX)
 
-ON_DISK_AFTER, ON_DISK_BEFORE = "refs/tags/cluster0", "refs/tags0"
-"""The tags of names and rights sort between these bounds. In ASCII, "0" follows "/"."""
+# The tags of names and rights sort between these bounds. In ASCII, "0" follows "/".
+ON_DISK_AFTER = "refs/tags/cluster0"
+ON_DISK_BEFORE = "refs/tags0"
 
 IN_MEMORY_MAX = 5000
 """At level 3, names and rights are kept on disk only if ``gitquorum/access`` has more refs than

@@ -71,24 +71,19 @@ def created(
     repository = name.key
     _check_free(access, name)
     reuse &= lists.home_id(name.key) == name.key
-    if (
-        reuse
-        and (erased := lists.get(lists.id_of(name.key)))
-        and (erased.state, erased.key) == ("erased", name.key)
-    ):
+    erased = lists.get(lists.id_of(name.key)) if reuse else None
+    if erased and erased.state == "erased" and erased.key == name.key:
         repository = lists.id_of(name.key)
         listing = replace(erased, state="live", last=None, home=listing.home)
     elif name.key in lists.entries:
-        repository = RepoId(
-            f"{name.owner}/{name.name[: SEGMENT_MAX - len(suffix) - 1]}-{suffix}".lower()
-        )
+        stem = name.name[: SEGMENT_MAX - len(suffix) - 1]
+        repository = RepoId(f"{name.owner}/{stem}-{suffix}".lower())
         if repository in lists.entries:
             raise NameTaken(name)
         listing = replace(listing, follows=lists.id_of(name.key))
     settings = encode(RepositoryRecord(grants={creator: "admin"})) if creator else None
-    return listed(lists, repository, replace(listing, name=str(name))) | {
-        tag_of(name.key): settings
-    }
+    tags = listed(lists, repository, replace(listing, name=str(name)))
+    return tags | {tag_of(name.key): settings}
 
 
 def check_present_owner(access: AccessState, name: RepositoryName) -> None:
@@ -161,7 +156,7 @@ def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
     # Outposts must first sync their pushes to this repository (H11).
     if before.outposts and step.action == "erased":
         regions = ", ".join(each.region for each in before.outposts)
-        undelete = "undelete it, and " * (before.state == "trash")
+        undelete = "undelete it, and " if before.state == "trash" else ""
         raise RecordRefused(
             f"the repository's outposts ({regions}) may have unsynced pushes: "
             f"{undelete}remove the outposts first"

@@ -116,7 +116,8 @@ def with_wikis(
     """Adds to a patch what follows from it for wikis. What the patch itself says about a wiki takes
     precedence. Without ``follow``, the patch stays as it is, and only a wiki that stays more
     visible is noted. Raises like ``edited``."""
-    pairs = {name: wiki for name in patch if "/" in name and (wiki := wiki_of(access, name))}
+    wikis = {name: wiki_of(access, name) for name in patch if "/" in name}
+    pairs = {name: wiki for name, wiki in wikis.items() if wiki}
     if not pairs:
         return patch, []
     changed = edited(access, patch)
@@ -129,12 +130,10 @@ def with_wikis(
         pair = _Pair(
             wiki, access.named(name), _after(access, changed, name), _after(access, changed, wiki)
         )
-        wish = (
-            patch[name]
-            if isinstance(patch[name], dict)
-            else dict.fromkeys(("public", "archived", "grants"))
-        )
-        assert isinstance(wish, dict)
+        wish = patch[name]
+        if not isinstance(wish, dict):
+            wish = dict.fromkeys(("public", "archived", "grants"))
+
         found: list[Part] = []
         if {"public", "internal"} & wish.keys() and not {"public", "internal"} & own.keys():
             found += _visibility(pair, follow=follow)
@@ -274,9 +273,8 @@ def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition)
         return Followed(tags, (f"the wiki {found} was moved to the trash too",), wiki)
     patch, note = left_behind(access, step.previous, found)
     for name, record in edited(access, patch).items():
-        tags |= {tag_of(name): encode(record) if record else None} | naming.touched(
-            access.lists, name
-        )
+        tags[tag_of(name)] = encode(record) if record else None
+        tags |= naming.touched(access.lists, name)
     return Followed(tags, (note,))
 
 
@@ -284,14 +282,14 @@ def left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str,
     """Returns the patch and the note for a wiki that outlives its repository. The deletion of a
     private repository hides nothing, so a failed import that removes its own new repository leaves
     an older namesake alone."""
-    hides = "private" not in (
-        access.named(name.lower()).visibility,
-        state := access.named(wiki).visibility,
-    )
-    note = f"the wiki {wiki} was not deleted, and is {'now private' if hides else state}"
-    return {
-        wiki: patch_for("private")
-    } if hides else {}, f"{note}; an admin of it can run: gitquorum repo delete {wiki}"
+    was_private = access.named(name.lower()).visibility == "private"
+    state: str = access.named(wiki).visibility
+    patch: dict[str, object] = {}
+    if not was_private and state != "private":
+        patch[wiki] = patch_for("private")
+        state = "now private"
+    note = f"the wiki {wiki} was not deleted, and is {state}"
+    return patch, f"{note}; an admin of it can run: gitquorum repo delete {wiki}"
 
 
 def undeleted(
