@@ -45,7 +45,7 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
 from node.client.wording import megabytes
 from node.crypto.invitations import Welcome
-from node.protocol.model.ids import Digest, RepoId
+from node.protocol.model.ids import Digest, RefName, RepoId
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
 
@@ -74,9 +74,8 @@ def make_backup(
             save_keys(path, keys)
         made = run.everything()
         only_copies = Losses(source, folder, made, run.never_uploaded).find()
-        number = folder.add(
-            replace(made, cluster_id=source.cluster_id, only_copies=only_copies), source.level()
-        )
+        compared = replace(made, cluster_id=source.cluster_id, only_copies=only_copies)
+        number = folder.add(compared, source.level())
         try:
             pruned = remove_old(folder, keep) if keep and not made.missed else Pruned()
         except (CommandError, TemporaryFileFailed) as error:
@@ -139,7 +138,9 @@ class Run:
     def __init__(
         self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], reporter: Reporter
     ) -> None:
-        self.packs = self.files = self.size_bytes = 0
+        self.packs = 0
+        self.files = 0
+        self.size_bytes = 0
         self.unfinished: set[RepoId] = set()
         """The repositories that were saved while they were half restored or half imported."""
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
@@ -165,24 +166,16 @@ class Run:
         for lost in (key for key in self._saved if key not in names):
             del self._saved[lost]
         names.pop(ACCESS_REPOSITORY.key, None)
+
         due = names
         version = self._save_rights()
         for _ in range(ROUNDS_MAX):
             self._save_all(due)
             since = version
             version = self._save_rights()
-            changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
-            moved = {
-                update.ref
-                for change in changes
-                for request in change.requests
-                for update in request.updates
-            }
-            relisted = {
-                key: listing
-                for key in map(key_of, moved)
-                if key and (listing := self._lists.get(key))
-            }
+            moved = self._changed_tags(since, version)
+            listings = {key: self._lists.get(key) for key in map(key_of, moved) if key}
+            relisted = {key: listing for key, listing in listings.items() if listing}
             successors = [key for key, listing in relisted.items() if listing.follows in names]
             names.update(dict.fromkeys(successors, True))
             examined = names if moved else ()
@@ -199,20 +192,34 @@ class Run:
                 f"the rights of {self._lists.name_of(name)} keep changing: "
                 "a restore of this backup leaves them out"
             )
-        unsure = tuple(sorted({*due, *self._missed}))
+        return self._result(at, unsure=tuple(sorted({*due, *self._missed})))
+
+    def _changed_tags(self, since: int, version: int) -> set[RefName]:
+        """Returns the tags of names and rights that have changed between the two versions."""
+        changes = self._source.changes(ACCESS_REPOSITORY.key, since, version)
+        requests = (request for change in changes for request in change.requests)
+        return {update.ref for request in requests for update in request.updates}
+
+    def _result(self, at: str, unsure: tuple[RepoId, ...]) -> Backup:
         lists = self._lists
-        saved = DiskMap(
-            Saved, ((key, each) for key, each in self._saved.items() if self._is_wanted(key))
-        )
-        named = DiskMap(
-            str, ((key, lists.name_of(key)) for key in chain(saved, unsure) if lists.get(key))
-        )
+        wanted = ((key, each) for key, each in self._saved.items() if self._is_wanted(key))
+        saved = DiskMap(Saved, wanted)
+        listed = (key for key in chain(saved, unsure) if lists.get(key))
+        names = DiskMap(str, ((key, lists.name_of(key)) for key in listed))
         outposts = {
             key: (lists.home_id(key), outpost.region)
             for key in saved
             if (outpost := lists.outpost(key))
         }
-        return Backup(at, self._source.signers, saved, self._missed, unsure, named, outposts)
+        return Backup(
+            at=at,
+            signers=self._source.signers,
+            repositories=saved,
+            missed=self._missed,
+            unsure=unsure,
+            names=names,
+            outposts=outposts,
+        )
 
     def reference(self, repository: RepoId) -> str:
         return reference_in(self._lists, repository)
@@ -240,15 +247,16 @@ class Run:
     def _save_all(self, names: Collection[RepoId]) -> None:
         total = len(names)
         in_a_row = 0
-        for done, name in enumerate(
-            chain(filter(self._lists.outpost, names), filterfalse(self._lists.outpost, names))
-        ):
+        outposts = filter(self._lists.outpost, names)
+        homes = filterfalse(self._lists.outpost, names)
+        for done, name in enumerate(chain(outposts, homes)):
             self._progress.report(f"{done} of {total} repositories")
             try:
                 self._save(name)
             except CommandError as error:
                 # Do not count outposts, as their region may be cut off.
-                in_a_row += not self._lists.outpost(name)
+                if not self._lists.outpost(name):
+                    in_a_row += 1
                 if in_a_row == MISSED_IN_A_ROW_MAX or error.code is Exit.USAGE:
                     raise
                 self._reporter.warning(f"missed {error}")
@@ -280,29 +288,12 @@ class Run:
             lacking = pack or next(iter(files), "")
             # A lost large file must not prevent the backup of the commits.
             if not lacking or (lacking == failed and not pack):
-                if files:
-                    self._warn(
-                        [
-                            f"{name} is saved, but no node could send its large file {file}"
-                            for file in files
-                        ]
-                    )
-                    self.incomplete[name] = dict.fromkeys(files)
-                self.unfinished.discard(name)
-                command = unfinished_command(register)
-                if command:
-                    self.unfinished.add(name)
-                    self._reporter.warning(
-                        f"{self.reference(name)} is saved incomplete: "
-                        f"'{command}' has not finished writing it"
-                    )
+                self._note_gaps(name, register, files)
                 if content:
-                    self._saved[name] = Saved(
-                        register.position, self._folder.put(content, "snapshot")
-                    )
-                listed = self._search_pointers(
-                    register, had if before and before.pointers_listed else None
-                )
+                    snapshot = self._folder.put(content, "snapshot")
+                    self._saved[name] = Saved(register.position, snapshot)
+                searched = had if before and before.pointers_listed else None
+                listed = self._search_pointers(register, searched)
                 creation = before.creation if before and not content else None
                 creation = creation or self._creation(register)
                 self._saved[name] = replace(
@@ -318,6 +309,22 @@ class Run:
         raise CommandError(
             f"cannot back up {name}: its packs are being replaced faster than they can be copied"
         )
+
+    def _note_gaps(self, name: RepoId, register: Register, lost_files: list[Digest]) -> None:
+        """Records what a saved repository lacks, and warns of it."""
+        if lost_files:
+            problem = f"{name} is saved, but no node could send its large file"
+            self._warn([f"{problem} {file}" for file in lost_files])
+            self.incomplete[name] = dict.fromkeys(lost_files)
+
+        self.unfinished.discard(name)
+        command = unfinished_command(register)
+        if command:
+            self.unfinished.add(name)
+            self._reporter.warning(
+                f"{self.reference(name)} is saved incomplete: "
+                f"'{command}' has not finished writing it"
+            )
 
     def _creation(self, register: Register) -> Creation | None:
         """Returns ``None`` if the node lacks that part of the history, because the snapshot is
@@ -384,9 +391,10 @@ class Run:
         """Copies the missing large files, continuing past failures.
         Returns the files that could not be copied."""
         lacking = []
-        for file in (
-            each.file for each in register.files.values() if not self._folder.has(each.file)
-        ):
+        for entry in register.files.values():
+            file = entry.file
+            if self._folder.has(file):
+                continue
             self._progress.report(
                 f"{register.name}: {self.files} large files copied so far, "
                 f"{megabytes(self.size_bytes)}"

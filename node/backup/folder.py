@@ -126,19 +126,6 @@ class Backup:
     missed: dict[RepoId, str]
     """Maps each unreadable repository to its error.
     Any earlier snapshot of the repository stays in ``repositories``."""
-
-    @property
-    def contents(self) -> str:
-        """A human-readable summary of the backup's contents."""
-        count = sum(
-            not self.key_of(each).startswith(f"{SYSTEM}/")
-            for each in self.repositories
-            if each not in self.outposts
-        )
-        return f"{count} repositor{'y' if count == 1 else 'ies'}" + " and the accounts" * (
-            ACCESS_REPOSITORY.key in self.repositories
-        )
-
     unsure: tuple[RepoId, ...]
     """Repositories whose access records and refs may have been saved at different times.
     Their records are never restored."""
@@ -154,6 +141,16 @@ class Backup:
     only_copies: tuple[OnlyCopy, ...] | None = None
     """What pruning must keep (``losses.py``).
     ``None`` if the earlier backups were not compared with the cluster's history."""
+
+    @property
+    def contents(self) -> str:
+        """A human-readable summary of the backup's contents."""
+        names = (self.key_of(each) for each in self.repositories if each not in self.outposts)
+        count = sum(not name.startswith(f"{SYSTEM}/") for name in names)
+        summary = "1 repository" if count == 1 else f"{count} repositories"
+        if ACCESS_REPOSITORY.key in self.repositories:
+            summary += " and the accounts"
+        return summary
 
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
@@ -231,10 +228,10 @@ class Folder:
                 yield copy
             elif not self.given_up(copy.number).exists():
                 for number, earlier in self.newest_first(copy.number):
-                    if saved := earlier.repositories.get(key := copy.repository):
-                        yield OnlyCopy(
-                            number, key, earlier.key_of(key), saved.position, copy.reason
-                        )
+                    saved = earlier.repositories.get(copy.repository)
+                    if saved:
+                        name = earlier.key_of(copy.repository)
+                        yield replace(copy, number=number, name=name, position=saved.position)
                         break
 
     def given_up(self, number: int) -> Path:
@@ -269,13 +266,8 @@ class Folder:
         file = file_of(digest, "table")
         self.check(file)
         with self._reading(file), (self.path / file).open("rb") as lines:
-            return DiskMap(
-                kind,
-                (
-                    (key, msgspec.convert(value, kind))
-                    for key, value in map(msgspec.json.decode, lines)
-                ),
-            )
+            rows = map(msgspec.json.decode, lines)
+            return DiskMap(kind, ((key, msgspec.convert(value, kind)) for key, value in rows))
 
     def _put_table(self, table: Mapping[RepoId, object]) -> str:
         return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
@@ -288,11 +280,10 @@ class Folder:
 
     def has(self, wanted: PackRef | LargeFile) -> bool:
         """Whether the files exist with the expected sizes. Only ``check`` reads their contents."""
-        sizes = (
-            files_of(wanted)
-            if isinstance(wanted, PackRef)
-            else {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
-        )
+        if isinstance(wanted, PackRef):
+            sizes = files_of(wanted)
+        else:
+            sizes = {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
         found = ((self.path / file, size) for file, size in sizes.items())
         return all(path.is_file() and path.stat().st_size == size for path, size in found)
 
@@ -341,13 +332,8 @@ class Folder:
             fsync(self.path.resolve().parent)
         number = max(self.numbers(), default=0) + 1
         content = msgspec.json.encode(backup)
-        self._write(
-            [
-                msgspec.json.encode(
-                    _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level))
-                )
-            ]
-        )
+        sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level))
+        self._write([msgspec.json.encode(sealed)])
         self._partial.replace(self.path / backup_file(number))
         fsync(self.path / "backups")
         return number
@@ -376,10 +362,8 @@ def writing(path: Path) -> Iterator[Folder]:
     Raises ``CommandError``."""
     if os.path.isfile(path):
         raise CommandError(f"{path} is a file: specify a new or an empty folder", Exit.USAGE)
-    data = next(
-        (each for each in Path(os.path.realpath(path)).parents if os.path.isfile(each / _JOURNAL)),
-        None,
-    )
+    parents = Path(os.path.realpath(path)).parents
+    data = next((each for each in parents if os.path.isfile(each / _JOURNAL)), None)
     if data:
         raise CommandError(
             f"{data} is a node's data directory; a backup there would be lost with the node: "
@@ -402,11 +386,8 @@ def writing(path: Path) -> Iterator[Folder]:
             finally:
                 (path / "partial" / "file").unlink(missing_ok=True)
     except OSError as error:
-        advice = (
-            _making_room(Folder(path))
-            if error.errno in (errno.ENOSPC, errno.EDQUOT)
-            else "check the folder"
-        )
+        is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        advice = _making_room(Folder(path)) if is_full else "check the folder"
         raise CommandError(
             f"{path} cannot be written: {error.strerror}; earlier backups are intact; {advice}"
         ) from error
@@ -431,11 +412,9 @@ def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
             f"{path} is not a backup folder: specify a folder created by gitquorum backup",
             Exit.NOT_FOUND,
         )
-    with (
-        _locked(path, os.O_RDWR, fcntl.LOCK_EX)
-        if alone
-        else _locked(path, os.O_RDONLY, fcntl.LOCK_SH)
-    ):
+    flags = os.O_RDWR if alone else os.O_RDONLY
+    kind = fcntl.LOCK_EX if alone else fcntl.LOCK_SH
+    with _locked(path, flags, kind):
         folder = Folder(path)
         if not folder.numbers():
             raise CommandError(f"{path} contains no completed backup", Exit.NOT_FOUND)
@@ -444,9 +423,8 @@ def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
 
 @contextmanager
 def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
-    if os.geteuid() == 0 != path.stat().st_uid and any(
-        (path / name).is_symlink() for name in _OWN_NAMES
-    ):
+    is_foreign_to_root = os.geteuid() == 0 and path.stat().st_uid != 0
+    if is_foreign_to_root and any((path / name).is_symlink() for name in _OWN_NAMES):
         raise CommandError(
             f"{path} belongs to another user and contains a symbolic link, so root does not use it"
         )

@@ -126,18 +126,14 @@ class Identity:
         """Whether a saved outpost has pushes that were not yet at home, and that the cluster has
         lost."""
         for key, (home, region) in backup.outposts.items():
-            if home == home_id:
-                saved = value_of(self._folder, backup, home_id)
-                outpost = value_of(self._folder, backup, key)
-                has_unsent = len(merged(saved, {region: outpost}).refs) > len(
-                    merged(saved, {}).refs
-                )
-                if (
-                    has_unsent
-                    and self.state(key) != "abandoned"
-                    and not self.continues(backup, key)
-                ):
-                    return True
+            if home != home_id:
+                continue
+            saved = value_of(self._folder, backup, home_id)
+            outpost = value_of(self._folder, backup, key)
+            with_outpost = merged(saved, {region: outpost})
+            has_unsent = len(with_outpost.refs) > len(merged(saved, {}).refs)
+            if has_unsent and self.state(key) != "abandoned" and not self.continues(backup, key):
+                return True
         return False
 
     def continues(self, backup: Backup, saved_id: RepoId, *, served: bool = False) -> bool:
@@ -243,11 +239,13 @@ class Identity:
     def renamed(self, saved_id: RepoId, saved_name: RepoId) -> Iterator[tuple[RepoId, Register]]:
         """Yields the repositories with other names that have this ID, or that a recovery may have
         made of it."""
-        for key in (
-            self.successors(saved_id) if self.state(saved_id) == "abandoned" else (saved_id,)
-        ):
+        keys = self.successors(saved_id) if self.state(saved_id) == "abandoned" else (saved_id,)
+        for key in keys:
             state, name = self._listed.get(key, ("", key))
-            if state == "live" and name != saved_name and (snapshot := self._source.snapshot(key)):
+            if state != "live" or name == saved_name:
+                continue
+            snapshot = self._source.snapshot(key)
+            if snapshot:
                 yield name, snapshot[0]
 
     def successors(self, saved_id: RepoId) -> list[RepoId]:

@@ -99,12 +99,10 @@ class Losses:
         backup."""
         for key, saved in self._made.repositories.items():
             before = previous.repositories.get(key)
-            is_new = saved.creation and not (before and before.creation == saved.creation)
-            if (
-                saved.creation
-                and is_new
-                and (origin := self._identity.origin(saved.creation.restored_from))
-            ):
+            if not saved.creation or (before and before.creation == saved.creation):
+                continue
+            origin = self._identity.origin(saved.creation.restored_from)
+            if origin:
                 position = self._backup(origin.number).repositories[origin.repository].position
                 yield OnlyCopy(
                     origin.number, origin.repository, origin.name, position, "unfinished"
@@ -112,9 +110,8 @@ class Losses:
 
     def _check(self, copy: OnlyCopy) -> None:
         """Outposts change independently of their home, so a home is checked in each backup."""
-        checked = (
-            f"{copy.position.digest} {copy.number * (copy.repository in self._homes(copy.number))}"
-        )
+        is_home = copy.repository in self._homes(copy.number)
+        checked = f"{copy.position.digest} {copy.number if is_home else 0}"
         if checked in self._checked:
             return
         try:
@@ -206,6 +203,7 @@ class Losses:
         restored from them."""
         found: DiskMap[str, list[RepoId]] = DiskMap(list[RepoId])
         for key, saved in self._made.repositories.items():
-            if saved.creation and (digest := saved.creation.restored_from):
+            digest = saved.creation.restored_from if saved.creation else ""
+            if digest:
                 found[digest] = [*found.get(digest, ()), key]
         return found

@@ -54,18 +54,15 @@ def omissions(
         if name.startswith(PREFIX):
             differs = record != present.get(name) and not has_ended(record)
             if differs and (accounts or not patterns.isdisjoint(record["repos"])):
-                yield f"webhook {name.removeprefix(PREFIX)}" + ": its saved settings" * (
-                    name in present
-                )
+                webhook = f"webhook {name.removeprefix(PREFIX)}"
+                yield f"{webhook}: its saved settings" if name in present else webhook
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))
         elif accounts and record.get("kind") in ("user", "group"):
-            exists = present.get(name, {}).get("kind") == record["kind"]
-            yield from (
-                _differences(name, record, present[name])
-                if exists
-                else [f"{record['kind']} {name}"]
-            )
+            if present.get(name, {}).get("kind") == record["kind"]:
+                yield from _differences(name, record, present[name])
+            else:
+                yield f"{record['kind']} {name}"
 
 
 def relations(
@@ -88,10 +85,9 @@ def relations(
             generated.add(key)  # the cluster chose this ID, so it is no former name
         if creation and creation.parent and not recovered:
             yield f"{name}: the record that it is a fork of {lists.name_of(creation.parent)}"
-        yield from (
-            f"{name}: its outpost in {each.region}"
-            for each in (listing.outposts if listing else ())
-        )
+        if listing:
+            yield from (f"{name}: its outpost in {each.region}" for each in listing.outposts)
+
     for former, entry in lists.entries.items():
         key = lists.id_of(former)
         if key in restored and former != backup.key_of(key) and former not in generated:
@@ -107,10 +103,10 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
     for field, words in _ENTRIES.items():
         for label, value in saved.get(field, {}).items():
             now = present.get(field, {}).get(label)
-            if now == value or (
-                now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}
-            ):
+            if now == value:
                 continue
+            if now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}:
+                continue  # Only the author differs.
             if field == "protect" and now is not None:
                 yield f"{name}: {words} {label} was ({_rule(value)}), is now ({_rule(now)})"
             else:
@@ -119,7 +115,7 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
 
 def _rule(rule: ShownRule) -> str:
     lists = {field: value for field, value in rule.items() if isinstance(value, list)}
-    said = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()] + [
-        "strict"
-    ] * ("strict" in rule)
-    return "; ".join(said) or "the default"
+    parts = [f"{field}: {', '.join(value) or 'nobody'}" for field, value in lists.items()]
+    if "strict" in rule:
+        parts.append("strict")
+    return "; ".join(parts) or "the default"

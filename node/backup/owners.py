@@ -70,4 +70,7 @@ class Owners:
 
 def _with_owner(name: str, present: Callable[[str], str]) -> str:
     owner, slash, rest = name.partition("/")
-    return f"{now}/{rest}" if slash and (now := present(owner.lower())) != owner.lower() else name
+    if not slash:
+        return name
+    present_owner = present(owner.lower())
+    return name if present_owner == owner.lower() else f"{present_owner}/{rest}"

@@ -121,11 +121,9 @@ class Rebuild:
             progress.report(f"{done} of {len(names)} repositories")
             name = RepoId(self._order.new_name.lower() or saved_name)
             try:
-                (
-                    self._report.restored
-                    if self._one(self.ids[saved_name], name)
-                    else self._report.existing
-                )[name] = None
+                written = self._one(self.ids[saved_name], name)
+                results = self._report.restored if written else self._report.existing
+                results[name] = None
             except (CommandError, Damaged) as error:
                 if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
                     raise CommandError(
@@ -135,16 +133,11 @@ class Rebuild:
                 self._reporter.warning(f"{name} is not restored: {error}")
 
     def find_own(self) -> None:
-        """Adds the repositories that an earlier attempt has created to ``own``, without writing
-        anything."""
+        """Adds the repositories that an earlier attempt has created to ``own``. Writes nothing."""
         for name, key in self.ids.items():
             is_wanted = not is_system(name) and (not self._order.only or name in self._order.only)
             found = self._source.named(name) if is_wanted else None
-            if (
-                found
-                and self._source.creation(found).restored_from
-                == self._backup.repositories[key].position.digest
-            ):
+            if found and self._source.creation(found).restored_from == self._saved_digest(key):
                 self.own[name] = key
 
     def other(self) -> str:
@@ -155,26 +148,17 @@ class Rebuild:
             for each, name in self._source.names().items()
             if name not in self._begun and not is_system(name)
         )
-        existing = self._report.existing
-        return next(
-            (
-                name
-                for name, each in DiskMap(RepoId, names).items()
-                if name in existing or self._source.snapshot(each)
-            ),
-            "",
-        )
+        for name, key in DiskMap(RepoId, names).items():
+            if name in self._report.existing or self._source.snapshot(key):
+                return name
+        return ""
 
     def relations(self) -> Iterator[str]:
         """Yields what the restored repositories were related to, and the trash if it is lost."""
         trash = not (self._order.only or self._rights.same_cluster)
         if self.own or trash:
-            yield from relations(
-                self._backup,
-                self._lists,
-                {key: name for name, key in self.own.items()},
-                trash=trash,
-            )
+            restored = {key: name for name, key in self.own.items()}
+            yield from relations(self._backup, self._lists, restored, trash=trash)
 
     def _one(self, key: RepoId, name: RepoId) -> bool:
         """Restores the saved repository ``key`` as ``name``.
@@ -183,33 +167,30 @@ class Rebuild:
             return False
         found = self._source.named(name)
         digest = self._source.creation(found).restored_from if found else ""
-        if digest != self._backup.repositories[key].position.digest and (
-            origin := self._unfinished(key, name, found, digest)
-        ):
+        is_from_this_snapshot = digest == self._saved_digest(key)
+
+        origin = None if is_from_this_snapshot else self._unfinished(key, name, found, digest)
+        if origin:
             new_name = name if name != self._rights.owners.repository(origin.name) else ""
-            self._finish_from(
-                Order(
-                    origin.number,
-                    (origin.name,),
-                    new_name,
-                    self._order.trust_names or self._rights.is_new,
-                )
-            )
+            trust_names = self._order.trust_names or self._rights.is_new
+            self._finish_from(Order(origin.number, (origin.name,), new_name, trust_names))
             self._begun.add(name)
-            if name in self._report.failed or (found := self._source.named(name)) is None:
+            if name in self._report.failed:
                 return False
-        if found and digest != self._backup.repositories[key].position.digest:
+            found = self._source.named(name)
+            if found is None:
+                return False
+
+        if found and not is_from_this_snapshot:
             self._keep(key, name, found)
-            if (
-                name not in self._order.lacking_files
-                or self._report.compared[name] not in CONTINUING
-            ):
+            lacks_files = name in self._order.lacking_files
+            if not lacks_files or self._report.compared[name] not in CONTINUING:
                 return False
             saved = value_of(self._folder, self._backup, key).files
-            self._upload(
-                name, [each.file for sha256, each in saved.items() if sha256 not in found.files]
-            )
+            lacking = [each.file for sha256, each in saved.items() if sha256 not in found.files]
+            self._upload(name, lacking)
             return True
+
         if found:
             self._begun.add(name)
         written = self._write(key, name, found)
@@ -217,6 +198,9 @@ class Rebuild:
             self._report.compared[name] = self._identity.relation(self._backup, key, found)
         self.own[name] = key
         return written
+
+    def _saved_digest(self, key: RepoId) -> str:
+        return self._backup.repositories[key].position.digest
 
     # ------------------------------------------------------------ repositories that exist
 
@@ -241,11 +225,8 @@ class Rebuild:
         origin = self._identity.origin(digest)
         if origin is None:
             return None
-        rest = remainder(
-            self._source,
-            wanted_of(self._folder, self._folder.backup(origin.number), origin.repository),
-            found,
-        )
+        wanted = wanted_of(self._folder, self._folder.backup(origin.number), origin.repository)
+        rest = remainder(self._source, wanted, found)
         record = self._rights.protections.record(name)
         return origin if unfinished_restore(digest, rest, self._folder, record) else None
 
@@ -255,11 +236,9 @@ class Rebuild:
         creation = self._backup.repositories[key].creation
         copies = self._backup.only_copies or ()
         unfinished = {copy.position.digest for copy in copies if copy.reason == "unfinished"}
-        return (
-            self._identity.origin(creation.restored_from)
-            if creation and creation.restored_from in unfinished
-            else None
-        )
+        if creation and creation.restored_from in unfinished:
+            return self._identity.origin(creation.restored_from)
+        return None
 
     def _finish_from(self, order: Order) -> None:
         if self._finish is None:
@@ -296,7 +275,7 @@ class Rebuild:
     def _need_copy(self, key: RepoId, name: RepoId, relation: Relation) -> None:
         """Raises ``CommandError`` with the command that restores a copy, unless the operator has
         already run that command."""
-        digest = self._backup.repositories[key].position.digest
+        digest = self._saved_digest(key)
         for other, copy in self._other_names(name):
             if copy is None:
                 break
@@ -309,10 +288,9 @@ class Rebuild:
                     f"{name}: it stays as it is; what backup {self._order.number} has is in {other}"
                 )
                 return
-        advice = self._suggest(
-            Order(self._order.number, (self._backup.key_of(key),), other, self._order.trust_names),
-            "",
-        )
+        saved_name = self._backup.key_of(key)
+        order = Order(self._order.number, (saved_name,), other, self._order.trust_names)
+        advice = self._suggest(order, verb="")
         if self._identity.state(key) == "trash":
             advice += (
                 "; or bring it back from the trash: "
@@ -324,25 +302,27 @@ class Rebuild:
         """Yields the names to suggest for a copy, each with the repository that has it."""
         owner, _, short = name.partition("/")
         for number in count(1):
-            suffix = SUGGESTED_SUFFIX + f"-{number}" * (number > 1)
+            suffix = SUGGESTED_SUFFIX if number == 1 else f"{SUGGESTED_SUFFIX}-{number}"
             other = RepoId(f"{owner}/{short[: SEGMENT_MAX - len(suffix)]}{suffix}")
             holder = self._source.named(other)
             if holder or (other not in self.ids and other not in self._report.reserved):
                 yield other, holder
 
+    def _free_name(self, name: RepoId) -> RepoId:
+        """Returns the first name for a copy that no repository has."""
+        return next(other for other, holder in self._other_names(name) if holder is None)
+
     def _suggest(self, order: Order, verb: str = "run") -> str:
         """Records a command that completes the restore, and returns it as the end of a sentence."""
         stranger = self._rights.stranger(order.new_name or order.only[0])
-        command = replace(order, trust_names=order.trust_names or bool(stranger)).command(
-            self._folder
-        )
+        if stranger:
+            order = replace(order, trust_names=True)
+        command = order.command(self._folder)
         self._report.commands.append(command)
         self._report.reserved.add(order.new_name)
-        return (
-            f"{verb} if the existing {stranger} may have access: {command}"
-            if stranger
-            else f"{verb}: {command}"
-        )
+        if stranger:
+            return f"{verb} if the existing {stranger} may have access: {command}"
+        return f"{verb}: {command}"
 
     # ----------------------------------------------- repositories that are missing or half restored
 
@@ -351,14 +331,9 @@ class Rebuild:
         saved_name = self._backup.names.get(key, wanted.name)
         wanted = replace(wanted, name=self._order.new_name or self._rights.owners.moved(saved_name))
         if wanted.name.lower() != name:
-            other = next(
-                other
-                for other, holder in self._other_names(RepoId(wanted.name.lower()))
-                if holder is None
-            )
-            advice = self._suggest(
-                Order(self._order.number, (name,), other, self._order.trust_names)
-            )
+            other = self._free_name(RepoId(wanted.name.lower()))
+            order = Order(self._order.number, (name,), other, self._order.trust_names)
+            advice = self._suggest(order)
             raise CommandError(
                 f"its owner was renamed, and the backup has another {wanted.name}; {advice}"
             )
@@ -369,27 +344,25 @@ class Rebuild:
             return False
         stranger = self._rights.stranger(name)
         if stranger:
-            advice = self._suggest(
-                replace(self._order, only=(self._backup.key_of(key),)), "run this"
-            )
+            order = replace(self._order, only=(self._backup.key_of(key),))
+            advice = self._suggest(order, verb="run this")
             raise CommandError(
                 f"this cluster's existing {stranger} would gain access to the repository; {advice}"
             )
         metadata = list(filter(is_metadata, wanted.refs))
-        if metadata and (
-            refusal := feature_of(metadata).refusal(
-                "restoring its statuses and releases", self._source.level()
-            )
-        ):
-            raise CommandError(refusal)
+        if metadata:
+            level = self._source.level()
+            refusal = feature_of(metadata).refusal("restoring its statuses and releases", level)
+            if refusal:
+                raise CommandError(refusal)
+
         if not (found or self._order.new_name):
             self._announce_renames(key, name)
         self._send(key, name, wanted, rest, created=found is None)
         return True
 
     def _announce_renames(self, key: RepoId, name: RepoId) -> None:
-        """Says why a repository returns under another name than the saved one, or than its last
-        one."""
+        """Says why a repository returns under another name than its saved or its last one."""
         owners = self._rights.owners
         saved = self._backup.key_of(key)
         if name != saved:
@@ -402,20 +375,18 @@ class Rebuild:
             )
 
     def _not_copied(self, key: RepoId, name: RepoId, wanted: Register) -> Iterator[str]:
-        yield from (
-            f"{name}: its outpost in {region}"
-            for home, region in self._backup.outposts.values()
-            if home == key
-        )
+        for home, region in self._backup.outposts.values():
+            if home == key:
+                yield f"{name}: its outpost in {region}"
         recovered = len(wanted.refs.keys() - value_of(self._folder, self._backup, key).refs.keys())
         if recovered:
             yield (
                 f"{name}: conflicts and pushes that were not home; "
                 f"merge {counted(recovered, 'ref')} in {RECOVERED_PREFIX}"
             )
-        yield from (
-            f"{name}: lock on {lock.path} ({lock.holder})" for lock in wanted.locks.values()
-        )
+        for lock in wanted.locks.values():
+            yield f"{name}: lock on {lock.path} ({lock.holder})"
+
         command = unfinished_command(wanted)
         if command:
             self._report.incomplete.append(name)
@@ -424,21 +395,11 @@ class Rebuild:
                 "it stays incomplete"
             )
             saved_name = self._backup.key_of(key)
-            earlier = self._folder.newest_first(self._order.number)
-            number = next(
-                (
-                    number
-                    for number, each in earlier
-                    if complete_copy(self._folder, each, saved_name)
-                ),
-                0,
-            )
-            if number:
-                other = next(other for other, holder in self._other_names(name) if holder is None)
-                yield (
-                    f"{name}: for the complete copy in backup {number}, "
-                    f"{self._suggest(Order(number, (saved_name,), other))}"
-                )
+            for number, earlier in self._folder.newest_first(self._order.number):
+                if complete_copy(self._folder, earlier, saved_name):
+                    advice = self._suggest(Order(number, (saved_name,), self._free_name(name)))
+                    yield f"{name}: for the complete copy in backup {number}, {advice}"
+                    break
         elif origin := self._unfinished_at_backup(key):
             yield (
                 f"{name}: all that its restore from backup {origin.number} had not yet "
@@ -448,13 +409,14 @@ class Rebuild:
     def _send(
         self, key: RepoId, name: RepoId, wanted: Register, rest: Remainder, *, created: bool
     ) -> None:
-        if (size := wanted.pack_bytes) >= LARGE_BYTES:
+        size = wanted.pack_bytes
+        if size >= LARGE_BYTES:
             self._reporter.progress(f"{name}: checking and sending {megabytes(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
             if created:
                 self._create(key, wanted)
-            digest = self._backup.repositories[key].position.digest
+            digest = self._saved_digest(key)
             self._rights.protections.begin(name, digest, rest, created=created)
             sender = Sender(
                 self._source.url, wanted.name, objects.path, self._reporter, purpose="restore"
@@ -504,7 +466,7 @@ class Rebuild:
                 **format_field(wanted.chosen_format),
                 **more,
             }
-            creation_key = f"{RESTORE_KEY_PREFIX}{self._backup.repositories[key].position.digest}-{secrets.token_hex(8)}"
+            creation_key = f"{RESTORE_KEY_PREFIX}{self._saved_digest(key)}-{secrets.token_hex(8)}"
             check_with = f"gitquorum repo show {wanted.name}"
             return write(
                 self._source.url, "POST", "/repos", body, check_with=check_with, key=creation_key
@@ -523,6 +485,5 @@ class Rebuild:
     def _lists(self) -> Lists:
         if (saved := self._backup.repositories.get(ACCESS_REPOSITORY.key)) is None:
             return Lists()
-        return lists_in(
-            self._folder, saved, value_of(self._folder, self._backup, ACCESS_REPOSITORY.key)
-        )
+        register = value_of(self._folder, self._backup, ACCESS_REPOSITORY.key)
+        return lists_in(self._folder, saved, register)

@@ -7,7 +7,7 @@ since a loss, or since an interrupted restore, so the command also finishes such
 restores the only copies that the last backup lists.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from itertools import islice
@@ -119,28 +119,28 @@ class Run:
             rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key
         )
         elsewhere = {now(each.name) for each in wanted} - {ACCESS_REPOSITORY.key}
-        if not resumed and (nowhere := absent - elsewhere):
+        nowhere = absent - elsewhere
+        if nowhere and not resumed:
             raise self._absent(order, min(nowhere), rights.owners)
+
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
-        self._restore_only_copies(
-            replace(order, trust_names=order.trust_names or rights.is_new), wanted
-        )
+        trust_names = order.trust_names or rights.is_new
+        self._restore_only_copies(replace(order, trust_names=trust_names), wanted)
+
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
             self._compare_accounts(order.number, rights)
-            self.report.left_out += (
-                self._only_in_earlier(order, backup, rights.owners) if self._any_backup else ()
-            )
+            if self._any_backup:
+                self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
         """Finishes the same request from the earlier backups that it began with. Returns their
         numbers. On the cluster that was backed up, the repositories of the last backup are left to
         that one, because it is newer."""
-        numbers = sorted(
-            (self._notes.interrupted(request).keys() & self._folder.numbers()) - {order.number}
-        )
+        interrupted = self._notes.interrupted(request).keys() & self._folder.numbers()
+        numbers = sorted(interrupted - {order.number})
         for number in numbers:
             self._reporter.progress(f"finishing the interrupted restore of backup {number}")
             last, rights = self._open(order)
@@ -161,17 +161,7 @@ class Run:
         restored."""
         backup, rights = self._open(order)
         order = order.translated(rights.owners)
-        rebuild = Rebuild(
-            self._source,
-            self._folder,
-            backup,
-            order,
-            self._identity,
-            rights,
-            self.report,
-            self._reporter,
-            None,
-        )
+        rebuild = self._rebuild(order, backup, rights, finish=None)
         rebuild.find_own()
         self.report.left_out += rebuild.relations()
         self.report.left_out += rights.left_out(rebuild.own.keys(), accounts=False)
@@ -213,10 +203,16 @@ class Run:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
-            parts = self._source, self._folder, backup, self._identity
-            return backup, Rights(
-                *parts, trust_names=order.trust_names, moved=moved, writes_back=order.accounts
+            rights = Rights(
+                self._source,
+                self._folder,
+                backup,
+                self._identity,
+                trust_names=order.trust_names,
+                moved=moved,
+                writes_back=order.accounts,
             )
+            return backup, rights
         except (Damaged, RecordRefused) as error:
             raise CommandError(
                 f"backup {order.number} is not restored: {error}; choose another one with --number"
@@ -227,22 +223,28 @@ class Run:
         self._restore(order, backup, rights, set(skip))
         return rights
 
+    def _rebuild(
+        self, order: Order, backup: Backup, rights: Rights, finish: Callable[[Order], object] | None
+    ) -> Rebuild:
+        return Rebuild(
+            source=self._source,
+            folder=self._folder,
+            backup=backup,
+            order=order,
+            identity=self._identity,
+            rights=rights,
+            report=self.report,
+            reporter=self._reporter,
+            finish=finish,
+        )
+
     def _restore(self, order: Order, backup: Backup, rights: Rights, skip: Collection[str]) -> None:
         report = self.report
         finish = self._from if self._any_backup else None
         order = order.translated(rights.owners)
         skip = set(map(rights.owners.repository, skip))
-        rebuild = Rebuild(
-            self._source,
-            self._folder,
-            backup,
-            order,
-            self._identity,
-            rights,
-            report,
-            self._reporter,
-            finish,
-        )
+        rebuild = self._rebuild(order, backup, rights, finish)
+
         if order.number not in self._announced:
             self._announced.add(order.number)
             self._reporter.progress(f"restoring backup {order.number} of {backup.at}")
@@ -283,22 +285,22 @@ class Run:
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""
-        if ACCESS_REPOSITORY.key in self.report.failed or (relation := rights.relation(number)) in (
-            *CONTINUING,
-            "other",
-        ):
+        if ACCESS_REPOSITORY.key in self.report.failed:
             return
+        relation = rights.relation(number)
+        if relation in CONTINUING or relation == "other":
+            return
+
         command = Order(number, accounts=True).command(self._folder)
-        self.report.compared[ACCESS_REPOSITORY.key] = relation
-        self.report.commands.append(command)
-        self.report.failed[ACCESS_REPOSITORY.key] = (
-            f"{'it is behind' if relation == 'behind' else 'it has diverged from'} backup "
-            f"{number}, so revoked access may work again; "
+        state = "it is behind" if relation == "behind" else "it has diverged from"
+        problem = (
+            f"{state} backup {number}, so revoked access may work again; "
             f"overwrite the accounts and rights with the saved ones: {command}"
         )
-        self._reporter.warning(
-            f"{ACCESS_REPOSITORY} is not restored: {self.report.failed[ACCESS_REPOSITORY.key]}"
-        )
+        self.report.compared[ACCESS_REPOSITORY.key] = relation
+        self.report.commands.append(command)
+        self.report.failed[ACCESS_REPOSITORY.key] = problem
+        self._reporter.warning(f"{ACCESS_REPOSITORY} is not restored: {problem}")
 
     def _absent(self, order: Order, name: str, owners: Owners) -> CommandError:
         """Suggests the newest backup that has the name, or else the repository that the name leads
@@ -307,21 +309,16 @@ class Run:
         ids = [each.id for each in listing.copies(self._source.url, name=name) or ()]
         for number, backup in self._folder.newest_first() if name != ACCESS_REPOSITORY.key else ():
             if any(owners.repository(backup.key_of(key)) == name for key in backup.repositories):
-                advice = (
-                    f"to use backup {number}, run: "
-                    f"{replace(order, number=number, only=(name,)).command(self._folder)}"
-                )
+                command = replace(order, number=number, only=(name,)).command(self._folder)
+                advice = f"to use backup {number}, run: {command}"
                 break
-            if (
-                ids
-                and ids[0] in backup.repositories
-                and is_from(self._folder, backup, self._source)
-            ):
+            has_id = ids and ids[0] in backup.repositories
+            if has_id and is_from(self._folder, backup, self._source):
                 saved = backup.key_of(ids[0])
                 ids = []
-                command = replace(
-                    order, number=number, only=(saved,), new_name=order.new_name or name
-                ).command(self._folder)
+                new_name = order.new_name or name
+                renaming = replace(order, number=number, only=(saved,), new_name=new_name)
+                command = renaming.command(self._folder)
                 advice = f"it was renamed, and is {saved} in backup {number}; run: {command}"
         return CommandError(
             f"backup {order.number} has no {name} to restore: {advice}", Exit.NOT_FOUND
@@ -331,17 +328,11 @@ class Run:
         """Names the repositories that the backup before the last one has, but neither the last one
         nor the cluster."""
         for number, backup in islice(self._folder.newest_first(order.number), 1):
-            for key in (
-                key
-                for key in backup.repositories
-                if key not in latest.repositories and key not in backup.outposts
-            ):
+            for key in backup.repositories:
+                if key in latest.repositories or key in backup.outposts:
+                    continue
                 name = owners.repository(backup.key_of(key))
                 if not is_system(name) and self._source.named(name) is None:
-                    command = Order(number, (name,), trust_names=order.trust_names).command(
-                        self._folder
-                    )
-                    yield (
-                        f"{name}: it is not in the last backup; to use backup {number}, run: "
-                        f"{command}"
-                    )
+                    earlier = Order(number, (name,), trust_names=order.trust_names)
+                    advice = f"to use backup {number}, run: {earlier.command(self._folder)}"
+                    yield f"{name}: it is not in the last backup; {advice}"

@@ -96,20 +96,14 @@ class Rights:
         self._unsure = set(map(self.name_of, backup.unsure))
         self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
         if moved is not None:
-            old = self.owners.repository(moved[0])
-            new = self.owners.chosen(moved[1])
-            others = {
-                name: record for name, record in self._saved.items() if name not in (old, new)
-            }
-            self._saved = others | ({new: self._saved[old]} if old in self._saved else {})
-            self._unsure = {RepoId(new)} if old in self._unsure else set()
+            self._move(*moved)
+
         self._removed = {
             name for name, record in self._saved.items() if record.get("kind") == "removed"
         }
         possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
-        self._wanted = {name: self._saved[name] for name in self._removed} | as_migrated(
-            as_stored(possible), self._present
-        )
+        tombstones = {name: self._saved[name] for name in self._removed}
+        self._wanted = tombstones | as_migrated(as_stored(possible), self._present)
         self._keys_left_out = self._leave_out_taken_keys()
         living = [
             name
@@ -119,9 +113,9 @@ class Rights:
         certain = {
             name: record for name, record in self._wanted.items() if name not in self._unsure
         }
-        self.protections = Protections(
-            source, certain, self._present, living if self._same or trust_names else ()
-        )
+        trusted = living if self._same or trust_names else ()
+        self.protections = Protections(source, certain, self._present, trusted)
+
         self._begun = {
             name
             for name, record in self._present.items()
@@ -137,6 +131,16 @@ class Rights:
             and name not in self._begun
         }
         """The cluster's access records, except those that an earlier restore attempt wrote."""
+
+    def _move(self, saved_name: str, new_name: str) -> None:
+        """Gives a saved record the name under which its repository is restored."""
+        old = self.owners.repository(saved_name)
+        new = self.owners.chosen(new_name)
+        saved = {name: record for name, record in self._saved.items() if name not in (old, new)}
+        if old in self._saved:
+            saved[new] = self._saved[old]
+        self._saved = saved
+        self._unsure = {RepoId(new)} if old in self._unsure else set()
 
     @property
     def is_new(self) -> bool:
@@ -220,7 +224,8 @@ class Rights:
         }
         present = records(self._source.url, entries=False) if owners else {}
         for old, new in sorted(renames_in(present).items()):
-            if old in owners and (kind := present.get(new, {}).get("kind")) in ("user", "group"):
+            kind = present.get(new, {}).get("kind")
+            if old in owners and kind in ("user", "group"):
                 deque(renames.steps(self._source.url, kind, old, new), maxlen=0)
                 yield old, new
 
@@ -232,16 +237,15 @@ class Rights:
         if not is_from(self._folder, self._backup, self._source):
             return "other"
         written_at = Notes(self._folder).accounts_written_at(number)
-        if (
-            written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at)
-        ) or not self._lost(records(self._source.url)):
+        if written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at):
+            return "ahead"
+        if not self._lost(records(self._source.url)):
             return "ahead"
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
-        is_behind = (
-            found is None
-            or self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0]) == "behind"
-        )
-        return "behind" if is_behind else "diverged"
+        if found is None:
+            return "behind"
+        relation = self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0])
+        return "behind" if relation == "behind" else "diverged"
 
     def write_back(self) -> str:
         """Replaces the cluster's accounts, groups, hooks and repository settings with the saved
@@ -257,7 +261,9 @@ class Rights:
             if not name.startswith(PREFIX)
             or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
         }
-        if (account := self._caller.get("account")) in patch:
+
+        account = self._caller.get("account")
+        if account in patch:
             own = patch.pop(account) or {}
             label = self._caller["name"].rpartition("/")[2]
             tokens = (
@@ -329,9 +335,9 @@ class Rights:
         """Yields the saved and the present name of each repository that has another name here than
         in the backup."""
         for name, key in self._ids.items():
-            for new, found in (
-                self._identity.renamed(key, RepoId(name)) if name not in self._unsure else ()
-            ):
+            if name in self._unsure:
+                continue
+            for new, found in self._identity.renamed(key, RepoId(name)):
                 if self._identity.relation(self._backup, key, found) != "other":
                     yield name, new
 
@@ -347,14 +353,12 @@ class Rights:
 
     def _is_same_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""
-        found = (
-            self._source.named(RepoId(name))
-            if name in self._ids and name not in self._unsure
-            else None
-        )
-        return bool(
-            found and self._identity.relation(self._backup, self._ids[name], found) != "other"
-        )
+        if name not in self._ids or name in self._unsure:
+            return False
+        found = self._source.named(RepoId(name))
+        if not found:
+            return False
+        return self._identity.relation(self._backup, self._ids[name], found) != "other"
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.
@@ -421,19 +425,14 @@ class Rights:
         wrote (once or twice).
         """
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
-        changes = (
-            self._source.changes(
-                ACCESS_REPOSITORY.key, found[0].deleted_at_version, found[0].position.version
-            )
-            if found
-            else ()
+        if not found:
+            return set()
+        register = found[0]
+        changes = self._source.changes(
+            ACCESS_REPOSITORY.key, register.deleted_at_version, register.position.version
         )
-        tags = (
-            update.ref
-            for each in changes
-            for request in each.requests
-            for update in request.updates
-        )
+        requests = (request for each in changes for request in each.requests)
+        tags = (update.ref for request in requests for update in request.updates)
         writes = Counter(name_of(tag) for tag in tags if is_right(tag))
         return {
             name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)
@@ -447,17 +446,13 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
     oids = {name_of(tag): str(ref.oid) for tag, ref in register.refs.items() if is_right(tag)}
     entries = by_part((tag, ref.oid) for tag, ref in register.refs.items())
     with objects_of(folder, register) as objects:
-        saved = dict(zip(oids, map(json.loads, objects.blobs(list(oids.values()))), strict=True))
+        blobs = objects.blobs(list(oids.values()))
+        saved = dict(zip(oids, map(json.loads, blobs), strict=True))
         for record in saved.values():
             for field, part in record.pop("parts", {}).items():
                 keys = entries.get(part["id"], {})
-                record[field] = dict(
-                    zip(
-                        keys,
-                        map(json.loads, objects.blobs([*map(str, keys.values())])),
-                        strict=True,
-                    )
-                )
+                blobs = objects.blobs([str(oid) for oid in keys.values()])
+                record[field] = dict(zip(keys, map(json.loads, blobs), strict=True))
     return saved
 
 

@@ -78,11 +78,8 @@ class Source:
     def level(self) -> int:
         """Asks the node for its cluster level.
         Nothing that the node has served so far needs a higher level."""
-        return int(
-            msgspec.json.decode(self._get("", "cannot read the cluster level", Response.read)).get(
-                "level", LOWEST
-            )
-        )
+        body = self._get("", "cannot read the cluster level", Response.read)
+        return int(msgspec.json.decode(body).get("level", LOWEST))
 
     @cached_property
     def cluster_id(self) -> str:
@@ -101,7 +98,8 @@ class Source:
             except CommandError as error:
                 refusals[member] = str(error)
                 continue
-            if self._listed or not (needed := needed - 1):
+            needed -= 1
+            if self._listed or not needed:
                 return
         said = (
             f"a backup needs a majority of the nodes, and has no list from {', '.join(refusals)}; "
@@ -288,6 +286,9 @@ class Source:
 
 
 def _pieces(answer: Response, size: int) -> Iterator[bytes]:
-    while size and (piece := answer.read(min(size, BLOCK_BYTES))):
+    while size:
+        piece = answer.read(min(size, BLOCK_BYTES))
+        if not piece:
+            return
         yield piece
         size -= len(piece)
