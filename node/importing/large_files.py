@@ -44,12 +44,13 @@ def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointe
                 for each in answer.body_as(dict[str, Any])["objects"]
                 if "actions" in each or "error" in each
             )
-        elif answer.status == 403 and (answer := _ask(url, name, "download", batch)).ok:
-            absent.update(
-                each["oid"] for each in answer.body_as(dict[str, Any])["objects"] if "error" in each
-            )
-        else:
+            continue
+        if answer.status == 403:
+            answer = _ask(url, name, "download", batch)
+        if not answer.ok:
             raise refuse(answer, f"the large files of {name} cannot be listed")
+        objects = answer.body_as(dict[str, Any])["objects"]
+        absent.update(each["oid"] for each in objects if "error" in each)
     return [pointer for pointer in pointers if pointer.sha256 in absent]
 
 

@@ -63,5 +63,6 @@ def plan(
 
 
 def _folders(ref: str) -> Iterator[str]:
-    while (ref := ref.rpartition("/")[0]).count("/") > 1:
+    while ref.count("/") > 2:
+        ref = ref.rpartition("/")[0]
         yield ref

@@ -46,14 +46,15 @@ def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
         while header := output.readline().split():
             blob = output.read(int(header[2]) + 1)[:-1]
             sha256 = file_named_by(blob)
-            if sha256 and (size := _SIZE.search(blob)):
+            if not sha256:
+                continue
+            size = _SIZE.search(blob)
+            if size:
                 files[header[0].decode()] = sha256, int(size[1])
     found: dict[str, Pointer] = {}
     if files:  # skip the history walk if there are no pointers, as in most repositories
-        for oid, _, path in (
-            line.partition(" ")
-            for line in local.lines("rev-list", "--objects", "--stdin", given=tips)
-        ):
+        for line in local.lines("rev-list", "--objects", "--stdin", given=tips):
+            oid, _, path = line.partition(" ")
             if oid in files:
                 readable = path.encode(errors="surrogateescape").decode(errors="backslashreplace")
                 found.setdefault(files[oid][0], Pointer(*files[oid], oid, readable))

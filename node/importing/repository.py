@@ -61,9 +61,11 @@ from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX, recovered_ref
 
-QUICK_S, QUICK_BYTES = 5.0, 16 * 1024**2
-"""An import uses one push and no marker ref if it has no large files and its download stays within
-this time and size."""
+# An import uses one push and no marker ref if it has no large files and its download stays within
+# this time and size.
+QUICK_S = 5.0
+QUICK_BYTES = 16 * 1024**2
+
 UNKNOWN_TIPS_MAX = 200
 """At most this many refs are fetched from the cluster into the local copy.
 Their history then need not be sent again."""
@@ -120,9 +122,8 @@ def pruned_refs(url: str, job: Job, reporter: Reporter) -> list[str]:
 def _prepared(url: str, job: Job, reporter: Reporter) -> Iterator["_Import"]:
     location = os.path.abspath(job.source) if os.path.exists(job.source) else job.source
     with workspace(shown(location), repository_name(job.name).key, lasting=job.update) as folder:
-        yield _Import(
-            url, job, Remote(location, job.git_settings, job.quiet, job.retry), folder, reporter
-        )
+        source = Remote(location, job.git_settings, job.quiet, job.retry)
+        yield _Import(url, job, source, folder, reporter)
 
 
 class _Import:
@@ -152,13 +153,14 @@ class _Import:
 
     def run(self) -> Report:
         # If the source is unreachable, keep what was downloaded before.
-        was_kept, self._folder.keep = self._folder.keep, True
+        was_kept = self._folder.keep
+        self._folder.keep = True
         listing = self._source.listing()
         # Validate the source's refs before creating the repository.
         selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
-        head = next(
-            (ref for ref in (self._job.head, branch_in(listing)) if ref in selected.refs), None
-        )
+        candidates = (self._job.head, branch_in(listing))
+        head = next((ref for ref in candidates if ref in selected.refs), None)
+
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
         found = get(self._url, self._path).require(self._name, Repository)
@@ -168,9 +170,8 @@ class _Import:
                 f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND
             )
         self._limits = found.get("limits", {})
-        selection = select(
-            listing, self._limits.get("level", LOWEST), skip_invalid=self._job.skip_invalid_refs
-        )
+        level = self._limits.get("level", LOWEST)
+        selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
         self._format = selection.object_format or format_in(found)
         if self._format is not format_in(found) and found.get("object_format_fixed", True):
             formats = (
@@ -238,9 +239,8 @@ class _Import:
         with nullcontext() if live else self._marked_if_slow():
             there = self._download_checked(selection, here)
             if job.public is False and self._created_version is None:
-                set_settings(
-                    self._url, self._name, {"public": False}
-                )  # make the repository private before pushing private commits to it
+                # The repository must be private before private commits are pushed to it.
+                set_settings(self._url, self._name, {"public": False})
             if head is not None and head in there:
                 self._local.run("symbolic-ref", "HEAD", head)  # git-lfs reads .lfsconfig from HEAD
             elif there:
@@ -254,9 +254,11 @@ class _Import:
             files, reason = self._collect(absent, [each.url for each in redirects])
         if not live and (files or self._local.packed_bytes() > QUICK_BYTES):
             self._mark_incomplete()
-        self._sender = sender = Sender(
+
+        sender = Sender(
             self._url, self._name, self._folder.copy, self._reporter, purpose="import", live=live
         )
+        self._sender = sender
         steps = plan(
             there,
             sender.refs,
@@ -272,11 +274,8 @@ class _Import:
             and get(self._url, self._path).body_as(Repository).get("head", head) != head
         )
         may_be_archived = job.archived is not None and self._created_version is None
-        with (
-            unarchived(self._url, self._name)
-            if may_be_archived and (steps or files or moves_head)
-            else nullcontext()
-        ):
+        must_unarchive = may_be_archived and (steps or files or moves_head)
+        with unarchived(self._url, self._name) if must_unarchive else nullcontext():
             upload_all(self._url, self._name, files, self._reporter, self._count_upload)
             problem = self._write(sender, steps, head, moves_head=moves_head)
         shutil.rmtree(self._folder.large_files, ignore_errors=True)
@@ -293,19 +292,9 @@ class _Import:
             problem = (
                 f"{self._name} lacks {counted(len(missing), 'large file')}; run the command again"
             )
-        about = job.about
+
         warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
-        most = (
-            ABOUT_MAX
-            if Feature.LONG_DESCRIPTIONS.allowed_at(self._limits.get("level", LOWEST))
-            else SHORT_ABOUT_MAX
-        )
-        if about and len(about) > most:
-            about = f"{about[: most - 1]}…"
-            warnings.append(f"the description is cut to {most} characters")
-        set_settings(
-            self._url, self._name, {"about": about, "public": job.public, "archived": job.archived}
-        )
+        warnings += self._write_settings()
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -323,6 +312,20 @@ class _Import:
             warnings=warnings,
             problem=divergence(self._name, differing) if differing else problem,
         )
+
+    def _write_settings(self) -> list[str]:
+        """Applies the job's settings, and returns the warnings."""
+        job = self._job
+        level = self._limits.get("level", LOWEST)
+        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(level) else SHORT_ABOUT_MAX
+        about = job.about
+        warnings = []
+        if about and len(about) > most:
+            about = f"{about[: most - 1]}…"
+            warnings.append(f"the description is cut to {most} characters")
+        settings = {"about": about, "public": job.public, "archived": job.archived}
+        set_settings(self._url, self._name, settings)
+        return warnings
 
     @contextmanager
     def _marked_if_slow(self) -> Iterator[None]:
@@ -403,7 +406,8 @@ class _Import:
         files, reason = collect(self._source, self._folder, wanted, servers)
         for sha256, path in files.items():
             size = path.stat().st_size
-            if size > (limit := self._limits.get("lfs_file_bytes_max", size)):
+            limit = self._limits.get("lfs_file_bytes_max", size)
+            if size > limit:
                 raise CommandError(
                     f"large file {sha256} has {size:,} bytes, and the limit is {limit:,}; "
                     "raise lfs_file_bytes_max on the nodes"
@@ -425,9 +429,11 @@ class _Import:
         return files, reason
 
     def _count_upload(self, version: int) -> None:
-        if self._created_version is not None:
-            # If the version rose by more than one, another client has written too.
-            self._changes += version == self._created_version + self._changes + 1
+        if self._created_version is None:
+            return
+        # If the version rose by more than one, another client has written too.
+        if version == self._created_version + self._changes + 1:
+            self._changes += 1
 
     def _write(self, sender: Sender, steps: Plan, head: str | None, *, moves_head: bool) -> str:
         """Writes the refs. Returns an error message if the default branch could not be changed, or
@@ -474,11 +480,10 @@ class _Import:
             left = f"{self._name} was left as it is, see: {self._check_with}"
             left = "run the command again to continue" if code is Exit.UNAVAILABLE else left
             what = "updated" if self._job.update and self._created_version is None else "imported"
-            message = (
-                str(error)
-                if removed
-                else ("\n" if "\n" in str(error) else "; ").join((str(error), left))
-            )
+            message = str(error)
+            if not removed:
+                separator = "\n" if "\n" in message else "; "
+                message += separator + left
             raise CommandError(f"{self._name} was not {what}: {message}", code) from error
         except KeyboardInterrupt:
             self._folder.keep = True
@@ -508,16 +513,12 @@ class _Import:
             return False
         try:
             found = get(self._url, self._path)
-            untouched = (
-                found.ok
-                and found.body_as(Repository).get("version") == self._created_version + written
-            )
-            has_trash = untouched and Feature.REPOSITORY_LIST.allowed_at(
-                found.body_as(Repository).get("limits", {}).get("level", LOWEST)
-            )
-            return (
-                untouched
-                and request(self._url, "DELETE", self._path + "?permanent=true" * has_trash).ok
-            )
+            repository = found.body_as(Repository)
+            if not found.ok or repository.get("version") != self._created_version + written:
+                return False
+            level = repository.get("limits", {}).get("level", LOWEST)
+            has_trash = Feature.REPOSITORY_LIST.allowed_at(level)
+            query = "?permanent=true" if has_trash else ""
+            return request(self._url, "DELETE", self._path + query).ok
         except (NodeSilent, CommandError):
             return False

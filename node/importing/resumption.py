@@ -78,15 +78,11 @@ def check_related(
     imported from the source."""
 
     def roots(refs: Mapping[str, str]) -> set[str]:
-        return set(
-            local.lines(
-                "rev-list", "--max-parents=0", "--stdin", given=local.present(refs.values())
-            )
-        )
+        tips = local.present(refs.values())
+        return set(local.lines("rev-list", "--max-parents=0", "--stdin", given=tips))
 
-    if not set(there.values()).isdisjoint(here.values()) or not roots(there).isdisjoint(
-        roots(here)
-    ):
+    shares_a_tip = not set(there.values()).isdisjoint(here.values())
+    if shares_a_tip or not roots(there).isdisjoint(roots(here)):
         return
     if _source_of(url, repository) != source_digest(source):
         raise CommandError(
@@ -108,9 +104,8 @@ def check_same_import(
         return
     arrived = {oid for oid in here.values() if oid != ObjectFormat.of(oid).empty_tree}
     present = local.present(arrived)
-    if present and all(
-        oid in present for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES)
-    ):
+    imported = (oid for ref, oid in here.items() if not ref.startswith(TEMPORARY_PREFIXES))
+    if present and all(oid in present for oid in imported):
         return
     if earlier.source or arrived:
         raise CommandError(
@@ -149,7 +144,8 @@ def _changes(url: str, repository: RepositoryName) -> tuple[Submission | None, l
         url, path, "since", "the repository exists already, and cannot be read", HistoryAnswer
     )
     changes = [change for page in pages for change in page["changes"]]
-    start = max(
-        (at for at, change in enumerate(changes) if change["kind"] == "create"), default=None
-    )
-    return (None, []) if start is None else (changes[start]["requests"][0], changes[start + 1 :])
+    creations = [at for at, change in enumerate(changes) if change["kind"] == "create"]
+    if not creations:
+        return None, []
+    start = creations[-1]
+    return changes[start]["requests"][0], changes[start + 1 :]

@@ -42,9 +42,10 @@ TRIES = 6
 PAGES_MAX = 2000
 WAIT_S_MAX = 3700.0
 """GitHub's limits are reset every hour."""
-AFTER_ERROR, AFTER_LIMIT = Backoff(1.0, WAIT_S_MAX), Backoff(60.0, WAIT_S_MAX)
-"""The waits after a server error, and after a rate limit that has no reset time.
-GitHub recommends a minute for the latter."""
+AFTER_ERROR = Backoff(1.0, WAIT_S_MAX)
+"""The waits after a server error."""
+AFTER_LIMIT = Backoff(60.0, WAIT_S_MAX)
+"""The waits after a rate limit that has no reset time. GitHub recommends a minute."""
 MESSAGE_LENGTH_MAX = 300
 ANSWER_BYTES_MAX = 64 * 1024**2
 REFS_BYTES_MAX = 1000
@@ -191,7 +192,8 @@ class SourceApi:
             try:
                 response = attempt()
             except Interrupted as error:
-                problem, wait_s = str(error), AFTER_ERROR.after_failures(tried + 1)
+                problem = str(error)
+                wait_s = AFTER_ERROR.after_failures(tried + 1)
             else:
                 asked_s = wait_for(response, tried)
                 if asked_s is None or (is_final and is_final(response)):
@@ -226,18 +228,14 @@ def wait_for(response: Response, tried: int) -> float | None:
         return max(retry_at - now, 0) + 1
     # GitHub uses the first prefix, and GitLab uses the second.
     for prefix in ("X-RateLimit", "RateLimit"):
-        if (
-            headers.get(f"{prefix}-Remaining") == "0"
-            and (reset_at := headers.get(f"{prefix}-Reset", "")).isdecimal()
-        ):
+        reset_at = headers.get(f"{prefix}-Reset", "")
+        if headers.get(f"{prefix}-Remaining") == "0" and reset_at.isdecimal():
             return max(float(reset_at) - now, 0) + 1
     if is_error:
         return AFTER_ERROR.after_failures(tried + 1)
-    return (
-        AFTER_LIMIT.after_failures(tried + 1)
-        if response.status == 429 or b"rate limit" in response.body.lower()
-        else None
-    )
+    if response.status == 429 or b"rate limit" in response.body.lower():
+        return AFTER_LIMIT.after_failures(tried + 1)
+    return None
 
 
 def _time_of(date: str) -> float | None:

@@ -40,7 +40,8 @@ class Host:
         owner = quote(self.owner, safe="")
         if self.product == GITLAB:
             query = "per_page=100&order_by=id&sort=asc"
-            group = f"{self.api}/groups/{owner}/projects?{query}&include_subgroups=true&with_shared=false"
+            scope = "include_subgroups=true&with_shared=false"
+            group = f"{self.api}/groups/{owner}/projects?{query}&{scope}"
             return group, f"{self.api}/users/{owner}/projects?{query}"
         query = "limit=50" if self.product == GITEA else "per_page=100&sort=created&direction=asc"
         return f"{self.api}/orgs/{owner}/repos?{query}", f"{self.api}/users/{owner}/repos?{query}"
@@ -109,7 +110,9 @@ def find(
         organization, user = host.lists
         # Try the user endpoint only after a 404. For an organization, GitHub's user endpoint lists
         # only public repositories.
-        if is_user := (first := api.get(organization)).status == 404:
+        first = api.get(organization)
+        is_user = first.status == 404
+        if is_user:
             first = api.get(user)
         if first.status != 200 or not first.body.lstrip().startswith(b"["):
             failures.append(first)

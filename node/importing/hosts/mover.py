@@ -66,12 +66,11 @@ class Mover:
         found = get(self._url, path_of(repository_name(move.name)))
         if not found.ok and found.status not in (404, 410):
             raise refuse(found, "nothing was imported")
-        if (
-            found.ok
-            and (present := found.body_as(Repository)["repo_id"]).lower() != move.name.lower()
-        ):
+        present = found.body_as(Repository)["repo_id"] if found.ok else move.name
+        if present.lower() != move.name.lower():
             move.refuse(f"it is a former name of {present}")
             return
+
         job = replace(
             self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
         )
@@ -90,9 +89,14 @@ class Mover:
                 public=public,
                 archived=move.hosted.archived,
             )
-        move.report = report = import_repository(self._url, job, reporter)
-        changed = report.written or report.deleted or report.uploaded or not found.ok
-        move.result = "unchanged" if not changed else "imported" if report.created else "updated"
+
+        report = import_repository(self._url, job, reporter)
+        move.report = report
+        if report.written or report.deleted or report.uploaded or not found.ok:
+            move.result = "imported" if report.created else "updated"
+        else:
+            move.result = "unchanged"
+
         move.notes += [*(f"left out: {line}" for line in report.left_out), *report.warnings]
         if was != "private" and job.public is False:
             move.notes.append("it is now private, because its source requires a sign-in")
@@ -116,13 +120,15 @@ class Mover:
             move.fail(report.problem, "differs")
         if not report.refs:
             states.explain_empty(move)
+
         if move.wiki_of is None:
-            changed = self.with_settings and topics.copy(
-                self._url, self._host, self._api, move, reporter, prune=job.prune
-            )
-            if (
-                copier.copy(releases, may_be_archived=self.with_settings) or changed
-            ) and move.result == "unchanged":
+            wrote_topics = False
+            if self.with_settings:
+                wrote_topics = topics.copy(
+                    self._url, self._host, self._api, move, reporter, prune=job.prune
+                )
+            wrote_releases = copier.copy(releases, may_be_archived=self.with_settings)
+            if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
 
@@ -222,10 +228,10 @@ class Mover:
 
 
 def _some(refs: list[str]) -> str:
-    return (
-        f"{counted(len(refs), 'ref')} "
-        f"({', '.join(refs[:SHOWN_MAX])}{', …' * (len(refs) > SHOWN_MAX)})"
-    )
+    names = ", ".join(refs[:SHOWN_MAX])
+    if len(refs) > SHOWN_MAX:
+        names += ", …"
+    return f"{counted(len(refs), 'ref')} ({names})"
 
 
 class _Named:

@@ -57,11 +57,10 @@ class Move:
 
     def fail(self, problem: str, result: Result = "failed", code: Exit = Exit.FAILED) -> None:
         """Adds a problem to the earlier ones."""
-        self.result = result if self.result != "failed" else self.result
-        self.problem, self.code = (
-            "\n".join(filter(None, (self.problem, problem))),
-            max(self.code, code),
-        )
+        if self.result != "failed":
+            self.result = result
+        self.problem = "\n".join(filter(None, (self.problem, problem)))
+        self.code = max(self.code, code)
 
     def skip(self, note: str) -> None:
         self.result = "skipped"

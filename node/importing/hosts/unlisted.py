@@ -50,16 +50,16 @@ def explain(url: str, host: Host, api: SourceApi, move: Move, *, restricts: bool
     path = move.hosted.path.removesuffix(WIKI_SUFFIX)
     move.result = "unlisted"
     found = api.get_moved(host.api_url(path))
-    now = None
+    now = found.decoded(HostedRepository, "a repository") if found.status == 200 else None
     if found.status in (404, 410):
         reason = "it was deleted at the source, or the token can no longer see it"
-    elif found.status != 200:
+    elif now is None:
         move.fail(
             f"it is no longer listed, and {found.refusal()}; to leave it as it is, "
             f"add {move.exclusion}"
         )
         return
-    elif (now := found.decoded(HostedRepository, "a repository")).is_being_deleted:
+    elif now.is_being_deleted:
         reason = "it is marked for deletion at the source"
     elif now.path.lower() != path.lower():
         verb = "renamed" if now.path.lower().startswith(f"{host.owner.lower()}/") else "transferred"

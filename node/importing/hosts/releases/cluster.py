@@ -59,9 +59,9 @@ class Stored(Struct, frozen=True):
     @property
     def is_untouched(self) -> bool:
         """Whether the release was imported, and has not been edited here since."""
-        return self.imported is not None and self.imported.version.partition(":")[0] == fingerprint(
-            self.text
-        )
+        if self.imported is None:
+            return False
+        return self.imported.version.partition(":")[0] == fingerprint(self.text)
 
 
 class ClusterReleases:
@@ -87,7 +87,7 @@ class ClusterReleases:
 
     def read(self) -> list[Stored]:
         found = dict[int, Stored]()
-        query = f"per_page={PAGE}" * Feature.METADATA.allowed_at(self.level)
+        query = f"per_page={PAGE}" if Feature.METADATA.allowed_at(self.level) else ""
         while query:
             answer = get(self._url, f"{self._path}?{query}", SILENCE_S)
             page = msgspec.convert(
@@ -179,8 +179,9 @@ class ClusterReleases:
             self._prepare = None
             prepare()
         repeats = Repeats()
-        while (answer := send()).status in (429, 503) and repeats.again(answer.reason):
-            pass
+        answer = send()
+        while answer.status in (429, 503) and repeats.again(answer.reason):
+            answer = send()
         body = settled(answer, "the cluster refused it", dict[str, Any])
         self.writes += 1
         return body

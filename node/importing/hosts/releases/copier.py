@@ -109,10 +109,8 @@ class Copier:
                 "because an empty repository can have none"
             )
             move.left_behind["releases"] = len(releases.all)
-        elif releases.all and (
-            refusal := Feature.METADATA.refusal("a release", self._cluster.level)
-        ):
-            move.fail(refusal)
+        elif releases.all and not Feature.METADATA.allowed_at(self._cluster.level):
+            move.fail(Feature.METADATA.refusal("a release", self._cluster.level))
         elif releases.listed:
             self._is_listed = True
             with self._cluster.writing(
@@ -223,7 +221,11 @@ class Copier:
                 if len(self._errors) >= ERRORS_MAX:
                     break
             folder.keep = bool(self._errors)
-        if self._job.prune and not self._errors and (lacking := self._lacking(releases)):
+
+        if not self._job.prune or self._errors:
+            return
+        lacking = self._lacking(releases)
+        if lacking:
             # A deletion at the source shifts the pages, so that one reading may miss a release that
             # still exists.
             for each in self._lacking(self._read()):
@@ -361,6 +363,10 @@ def paired(
         for stored in sorted(free.values(), key=lambda each: each.id):
             candidates.setdefault(key_here(stored), []).append(stored)
         for release in there:
-            if release.id not in found and (key := key_there(release)) and candidates.get(key):
-                found[release.id] = free.pop(candidates[key].pop(0).id)
+            if release.id in found:
+                continue
+            key = key_there(release)
+            if key and candidates.get(key):
+                oldest = candidates[key].pop(0)
+                found[release.id] = free.pop(oldest.id)
     return [(release, found.get(release.id)) for release in there], list(free.values())

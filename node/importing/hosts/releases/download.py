@@ -59,15 +59,13 @@ class Download:
         offset = max(have - 1, 0)  # the range must not be empty if the file is already complete
         url, answer = self._open({"Range": f"bytes={offset}-"} if offset else {})
         with answer:
-            is_rest = answer.status == 206 and answer.headers.get("Content-Range", "").startswith(
-                f"bytes {offset}-"
-            )
+            content_range = answer.headers.get("Content-Range", "")
+            is_rest = answer.status == 206 and content_range.startswith(f"bytes {offset}-")
             if answer.status == 416 or (answer.status == 206 and not is_rest):
                 raise self._discarded("the source cannot continue the download")
             if not (is_rest or answer.status == 200):
-                return Response(
-                    url, answer.status, answer.headers, read(url, answer, ERROR_BYTES_MAX)
-                )
+                body = read(url, answer, ERROR_BYTES_MAX)
+                return Response(url, answer.status, answer.headers, body)
             self._store(url, answer, offset if is_rest else 0)
         self._verify()
         return Response(url, answer.status, answer.headers, b"")
@@ -81,7 +79,9 @@ class Download:
                 return url, answer
             answer.close()
             target = _redirected(url, answer.headers["Location"])
-            url, secret = target, secret if origin_of(target) == origin_of(url) else {}
+            if origin_of(target) != origin_of(url):
+                secret = {}
+            url = target
         raise CommandError(f"{self._file.url} redirects more than {REDIRECTS_MAX} times")
 
     def _store(self, url: str, answer: HTTPResponse, offset: int) -> None:

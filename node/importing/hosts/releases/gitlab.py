@@ -137,12 +137,16 @@ class _Project:
             origin_of(url)[1] == origin_of(self._web.geturl())[1]
             or link.netloc.lower() == self._web.netloc.lower()
         )
-        if not is_same_host or not (
-            found := self._own.fullmatch(re.sub("/+", "/", unquote(link.path)))
-        ):
+        if not is_same_host:
             return None
-        if {"", ".", ".."}.intersection(parts := re.split(r"[/\\]", found[1])):
+        found = self._own.fullmatch(re.sub("/+", "/", unquote(link.path)))
+        if not found:
             return None
+        parts = re.split(r"[/\\]", found[1])
+        if {"", ".", ".."}.intersection(parts):
+            return None
+
+        is_archive = link.query in ("", "file_type=archive")
         match parts:
             case ["uploads", _, _]:
                 return self._file(parts, title)
@@ -150,23 +154,16 @@ class _Project:
                 stored = self._package_files(package, version).get("/".join(path))
                 closed = self._hosted.package_registry_access_level == "private"
                 return self._file(parts, title, restricted=closed, stored=stored, changes=True)
-            case ["-", "jobs", job, "artifacts", "raw" | "file", *path] | [
-                "jobs",
-                job,
-                "artifacts",
-                *path,
-            ] if job.isdecimal():
-                return self._file(
-                    ["jobs", job, "artifacts", *path], title, restricted=self._is_closed(job)
-                )
-            case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and link.query in (
-                "",
-                "file_type=archive",
-            ):
-                return self._file(
-                    ["jobs", job, "artifacts"], title, restricted=self._is_closed(job)
-                )
+            case ["-", "jobs", job, "artifacts", "raw" | "file", *path] if job.isdecimal():
+                return self._artifact(job, path, title)
+            case ["jobs", job, "artifacts", *path] if job.isdecimal():
+                return self._artifact(job, path, title)
+            case ["-", "jobs", job, "artifacts", "download"] if job.isdecimal() and is_archive:
+                return self._artifact(job, [], title)
         return None
+
+    def _artifact(self, job: str, path: list[str], title: str) -> File:
+        return self._file(["jobs", job, "artifacts", *path], title, restricted=self._is_closed(job))
 
     def _is_closed(self, job: str) -> bool:
         """A job of a public project can restrict its own artifacts (``artifacts:access``), and no
@@ -191,9 +188,14 @@ class _Project:
         name = "artifacts.zip" if parts[-1] == "artifacts" else parts[-1]
         url = f"{self._url}/{quote('/'.join(parts))}"
         version = fingerprint(parts, stored) if stored or not changes else ""
-        size, checksum = (stored.size, stored.file_sha256) if stored else (None, None)
         return File(
-            name, url, version, size, checksum, title * (title != name), restricted=restricted
+            name=name,
+            url=url,
+            version=version,
+            size_bytes=stored.size if stored else None,
+            sha256=stored.file_sha256 if stored else None,
+            label="" if title == name else title,
+            restricted=restricted,
         )
 
     def _package_files(self, name: str, version: str) -> dict[str, _PackageFile]:

@@ -54,7 +54,8 @@ class Release:
         """Identifies this state.
         The first part covers only the text, so it also shows whether a copy has been edited."""
         rest = fingerprint(self.id, self.target, self.author, self.created_ms, self.published_ms)
-        return f"{fingerprint(self.text)}:{rest}:{'latest' * self.latest}"
+        latest = "latest" if self.latest else ""
+        return f"{fingerprint(self.text)}:{rest}:{latest}"
 
 
 @dataclass(slots=True)

@@ -71,9 +71,8 @@ def read_releases(
                 "switch them on"
             )
         return replace(found, listed=False)
-    first = api.get(
-        f"{host.api_url(hosted.path)}/releases?{'limit' if host.product == GITEA else 'per_page'}=50"
-    )
+    page_size = "limit=50" if host.product == GITEA else "per_page=50"
+    first = api.get(f"{host.api_url(hosted.path)}/releases?{page_size}")
     if first.status == 404 and not (hosted.has_releases or hosted.releases_access_level):
         return Releases(
             listed=False,
@@ -131,14 +130,14 @@ def _releases(
             else:
                 files.append(_file(host, hosted, asset))
         yield Release(
-            str(each.id),
-            Text(tag, each.name or "", each.body or "", each.draft, each.prerelease),
-            tuple(files),
-            tuple(links),
-            each.target_commitish or None,
-            (each.author and each.author.login) or None,
-            ms_of(each.created_at),
-            None if each.draft else ms_of(each.published_at or each.created_at),
+            id=str(each.id),
+            text=Text(tag, each.name or "", each.body or "", each.draft, each.prerelease),
+            files=tuple(files),
+            links=tuple(links),
+            target=each.target_commitish or None,
+            author=(each.author and each.author.login) or None,
+            created_ms=ms_of(each.created_at),
+            published_ms=None if each.draft else ms_of(each.published_at or each.created_at),
             latest=each.id == latest_id,
         )
 
@@ -146,18 +145,21 @@ def _releases(
 def _file(host: Host, hosted: HostedRepository, asset: _Asset) -> File:
     """Gitea's download URL names only the tag and the file, which several drafts or files may
     share. The UUID is unique."""
-    by_id = f"{host.api_url(hosted.path)}/releases/assets/{asset.id}"
+    if host.product == GITEA:
+        url = f"{host.web}/attachments/{quote(asset.uuid, safe='')}"
+    else:
+        url = f"{host.api_url(hosted.path)}/releases/assets/{asset.id}"
     algorithm, _, checksum = (asset.digest or "").lower().partition(":")
     return File(
-        asset.name,
-        f"{host.web}/attachments/{quote(asset.uuid, safe='')}" if host.product == GITEA else by_id,
-        fingerprint(asset.id, asset.uuid, asset.size, asset.created_at),
-        asset.size,
-        checksum if algorithm == "sha256" else None,
-        asset.label or "",
-        asset.content_type or "",
-        (asset.uploader and asset.uploader.login) or None,
-        ms_of(asset.created_at),
+        name=asset.name,
+        url=url,
+        version=fingerprint(asset.id, asset.uuid, asset.size, asset.created_at),
+        size_bytes=asset.size,
+        sha256=checksum if algorithm == "sha256" else None,
+        label=asset.label or "",
+        content_type=asset.content_type or "",
+        author=(asset.uploader and asset.uploader.login) or None,
+        created_ms=ms_of(asset.created_at),
     )
 
 
@@ -171,7 +173,8 @@ def _fitted(release: Release, found: Releases) -> Release:
         name = _free_name(file.name, files)
         if name != file.name:
             found.notes.append(f"the file {text.tag_name}/{file.name} is named {name} here")
-        label = "".join(filter(str.isprintable, file.label or file.name * (name != file.name)))
+        former_name = "" if name == file.name else file.name
+        label = "".join(filter(str.isprintable, file.label or former_name))
         files[name] = replace(file, name=name, label=label[:NAME_LENGTH_MAX])
     links = ""
     if release.links:
