@@ -13,7 +13,10 @@ from node.client.records import Patch, portions
 CLOSING = (
     ("disabled", True),
     ("archived", True),
-    *((flag, None) for flag in ("admin", "public", "internal", "writers_create")),
+    ("admin", None),
+    ("public", None),
+    ("internal", None),
+    ("writers_create", None),
 )
 """The (field, value) pairs that can only revoke access.
 Other removals, such as of a rule or an expiry, often widen access."""
@@ -40,12 +43,12 @@ def as_migrated(
 ) -> dict[str, ShownRecord]:
     """Treats a hook of an earlier release as equal to the record that the cluster's migration has
     made of it."""
-    return {
-        name: present[name]
-        if {"owned": present.get(name, {}).get("owned"), **record} == present.get(name)
-        else record
-        for name, record in wanted.items()
-    }
+    result = dict(wanted)
+    for name, record in wanted.items():
+        migrated = {"owned": present.get(name, {}).get("owned"), **record}
+        if migrated == present.get(name):
+            result[name] = present[name]
+    return result
 
 
 def possible_of(
@@ -54,9 +57,8 @@ def possible_of(
     """Returns the records to import, and the names to skip.
     Missing repositories and removed accounts or groups are skipped."""
     left_out = [name for name in wanted if name in removed or ("/" in name and name not in there)]
-    return {
-        name: _without(each, removed) for name, each in wanted.items() if name not in left_out
-    }, left_out
+    kept = {name: _without(each, removed) for name, each in wanted.items() if name not in left_out}
+    return kept, left_out
 
 
 def _without(record: ShownRecord, removed: AbstractSet[str]) -> ShownRecord:
@@ -93,11 +95,9 @@ def steps_of(patch: Patch, before: dict[str, ShownRecord]) -> list[Patch]:
     steps = list(portions(ordered, before))
     if len(steps) == 1:
         return steps
-    first = {
-        name: taken
-        for name, each in patch.items()
-        if name in before and (taken := _revocations(each or {}))
-    }
+
+    revocations = {name: _revocations(each or {}) for name, each in patch.items() if name in before}
+    first = {name: revoked for name, revoked in revocations.items() if revoked}
     # An owner's rules may name any account or group, so they come last.
     last = {
         name: {"protect": each["protect"]}
@@ -117,10 +117,10 @@ def _revocations(patch: Patch) -> Patch:
     for name, value in patch.items():
         if (name, value) in CLOSING or (name in GIVING and value is None):
             taken[name] = value
-        elif name in GIVING and (
-            gone := [label for label, entry in value.items() if entry is None]
-        ):
-            taken[name] = dict.fromkeys(gone)
+        elif name in GIVING:
+            gone = [label for label, entry in value.items() if entry is None]
+            if gone:
+                taken[name] = dict.fromkeys(gone)
     return taken
 
 
@@ -136,4 +136,6 @@ def as_stored(found: dict[str, ShownRecord]) -> dict[str, ShownRecord]:
 def _order(name: str, patch: Any) -> int:
     if patch is None:
         return 3
-    return 2 if "/" in name or name.startswith(PREFIX) else 1 if "members" in patch else 0
+    if "/" in name or name.startswith(PREFIX):
+        return 2
+    return 1 if "members" in patch else 0

@@ -14,8 +14,10 @@ from api.git.pkt import BadPktLine, packet_size
 from node.client.errors import CommandError, Exit
 from node.protocol.model.reasons import Reason, received
 
-REMARKS, FATAL = 2, 3
-"""The side bands for progress messages, and for the error that ends an answer."""
+REMARKS = 2
+"""The side band for progress messages."""
+FATAL = 3
+"""The side band for the error that ends an answer."""
 
 _UNKNOWN = re.compile(
     r"outcome unknown(: |, transaction \S+ .*?see \S*?(?P<path>/transactions/\S+)|, )"

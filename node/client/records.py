@@ -91,16 +91,19 @@ def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> 
     if answer.problem.get("type") == "/problems/invalid-request":
         longer = path
         answer = get(url, longer)
-    yield (page := answer.require(what, shape))
+    page = answer.require(what, shape)
+    yield page
     while (cursor := page.get("next")) is not None:
-        yield (page := get(url, f"{longer}&cursor={quote(cursor)}").require(what, shape))
+        page = get(url, f"{longer}&cursor={quote(cursor)}").require(what, shape)
+        yield page
 
 
 def record(url: str, name: str, *, entries: bool = True) -> ShownRecord:
     """Returns the record of one account, group or repository, also by a former name. Raises
     ``CommandError`` if the caller may not see it."""
     found = records(url, name, entries=entries).get(name)
-    if found and (present := followed(name, found)) != name:
+    present = followed(name, found) if found else name
+    if present != name:
         return record(url, present, entries=entries)
     if found is not None:
         return found
@@ -155,9 +158,11 @@ def portions(patch: Patch, existing: Mapping[str, ShownRecord]) -> Iterator[Patc
                 portion = {}
                 asked = 0
                 touched = 0
-            portion[name], size = each, RECORD_BYTES_MAX if number else size
-            asked = asked + length
-            touched = touched + size
+            portion[name] = each
+            if number:
+                size = RECORD_BYTES_MAX
+            asked += length
+            touched += size
     if portion:
         yield portion
 
@@ -291,10 +296,11 @@ def change_record(
     node's answer."""
 
     def attempt() -> tuple[ShownRecord, AccessChanged]:
-        patch = {name: patch_of(found := read())}
-        return found, applied(
-            url, patch, failed, check_with=check_with, basis=basis_of(patch, lambda _: found)
-        )
+        found = read()
+        patch = {name: patch_of(found)}
+        basis = basis_of(patch, lambda _: found)
+        answer = applied(url, patch, failed, check_with=check_with, basis=basis)
+        return found, answer
 
     return redone(attempt)
 

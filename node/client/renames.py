@@ -28,13 +28,9 @@ def steps(url: str, kind: str, old: str, new: str) -> Iterator[OwnerRenamed]:
             timeout_s=REQUEST_S,
         )
         is_refusal = not began and answer.status < 500
-        yield (
-            step := settled(
-                answer,
-                f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})",
-                OwnerRenamed,
-            )
-        )
+        failed = f"cannot rename {old}" if is_refusal else f"not finished (to resume: {command})"
+        step = settled(answer, failed, OwnerRenamed)
+        yield step
         finished = step["finished"]
         began = True
 

@@ -202,21 +202,16 @@ def request(
         NodeSilent: there was no answer.
     """
     payload = None if body is None else json.dumps(body).encode()
-    given = {
-        "Accept": "application/json",
-        **({"Content-Type": "application/json"} if body is not None else {}),
-    }
+    standard = {"User-Agent": "gitquorum", "Accept": "application/json"}
+    if body is not None:
+        standard["Content-Type"] = "application/json"
 
     def send() -> NodeAnswer:
-        who = {} if unknown or not verify else authorization(base_url)
+        credential = {} if unknown or not verify else authorization(base_url)
+        all_headers = {**standard, **credential, **(headers or {})}
         with (
             closing(Connection(base_url, timeout_s, verify=verify)) as connection,
-            connection.request(
-                method,
-                path,
-                {"User-Agent": "gitquorum", **given, **who, **(headers or {})},
-                payload,
-            ) as response,
+            connection.request(method, path, all_headers, payload) as response,
         ):
             return response.answer()
 
@@ -239,9 +234,8 @@ def repeating(
             if not if_lost or error.timed_out or not repeats.again(str(error)):
                 raise
             continue
-        is_safe = (
-            idempotent or answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
-        )
+        had_no_effect = answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
+        is_safe = idempotent or had_no_effect
         is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
         if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
             return answer
@@ -273,7 +267,8 @@ class Connection:
         self._url = url
         self._http = connection_to(url, timeout_s, verify=verify)
         if timeout_s >= TIMEOUT_S:
-            self._http.response_class = partial(PatientResponse, partial(_is_alive, url, verify))  # type: ignore[assignment]
+            response_class = partial(PatientResponse, partial(_is_alive, url, verify))
+            self._http.response_class = response_class  # type: ignore[assignment]
 
     @contextmanager
     def request(
@@ -426,11 +421,11 @@ def get_pages(
 ) -> Iterator[Paged]:
     """Yields the pages of a listing.
     Each later page is requested with ``cursor_query`` and the cursor after ``path``."""
-    yield (page := get(base_url, path).require(what, shape))
+    page = get(base_url, path).require(what, shape)
+    yield page
     while page["next"] is not None:
-        yield (
-            page := get(base_url, path + cursor_query + quote(page["next"])).require(what, shape)
-        )
+        page = get(base_url, path + cursor_query + quote(page["next"])).require(what, shape)
+        yield page
 
 
 def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> NodeAnswer:
@@ -485,10 +480,16 @@ def not_a_node(url: str, answer: NodeAnswer) -> CommandError:
 def refuse(answer: NodeAnswer, what: str) -> CommandError:
     """Converts an error response to a ``CommandError``.
     The HTTP status determines the exit code."""
-    codes = {404: Exit.NOT_FOUND, 410: Exit.NOT_FOUND, 422: Exit.USAGE, 400: Exit.USAGE}
-    code = codes.get(
-        answer.status, Exit.UNAVAILABLE if answer.status in (429, 503, 504) else Exit.FAILED
-    )
+    codes = {
+        400: Exit.USAGE,
+        404: Exit.NOT_FOUND,
+        410: Exit.NOT_FOUND,
+        422: Exit.USAGE,
+        429: Exit.UNAVAILABLE,
+        503: Exit.UNAVAILABLE,
+        504: Exit.UNAVAILABLE,
+    }
+    code = codes.get(answer.status, Exit.FAILED)
     said = answer.reason
     if answer.status == 401:
         said = f"{said} {WHERE_TOKENS_ARE}"

@@ -88,7 +88,8 @@ def git_settings(url: str) -> list[tuple[str, str]]:
     # Any member may have a certificate from another CA instead.
     if any(file == own for own, _ in _local):
         folder = folder or ssl.get_default_verify_paths().capath
-        if file and (named := _named_file()):
+        named = _named_file() if file else None
+        if file and named:
             file = Path(_joined(file, named).name)
     with suppress(OSError):  # git reports a file that it cannot read.
         if file and _plain(file) != file.read_bytes():

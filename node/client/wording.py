@@ -11,9 +11,10 @@ def megabytes(size_bytes: int) -> str:
 
 def some(items: Sequence[object]) -> str:
     """Names the first few items, and counts the others."""
-    return ", ".join(map(str, items[:SHOWN_MAX])) + f" and {len(items) - SHOWN_MAX:,} more" * (
-        len(items) > SHOWN_MAX
-    )
+    text = ", ".join(map(str, items[:SHOWN_MAX]))
+    if len(items) > SHOWN_MAX:
+        text += f" and {len(items) - SHOWN_MAX:,} more"
+    return text
 
 
 def counted(count: int, one: str, many: str = "") -> str:

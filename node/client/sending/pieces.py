@@ -197,7 +197,8 @@ def all_pages(
 ) -> Iterator[Listing]:
     following = ""
     while True:
-        yield (page := get_even_if_incomplete(url, path + following).require(failed, shape))
+        page = get_even_if_incomplete(url, path + following).require(failed, shape)
+        yield page
         if page["next"] is None:
             return
         following = f"&{parameter}={quote(str(page['next']))}"

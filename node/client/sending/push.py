@@ -132,12 +132,15 @@ def _commands(
 ) -> bytes:
     zero = object_format.zero
     lines = [f"{old.get(ref, zero)} {oid} {ref}".encode() for ref, oid in refs.items()]
-    options = pkt(b"missing-files") * missing_files + pkt(RESTORE_OPTION) * all(
-        map(is_metadata, refs)
-    )
-    lines[0] += (
-        f"\0{CAPABILITIES} object-format={object_format.value}{' push-options' if options else ''}"
-    ).encode()
+    options = b""
+    if missing_files:
+        options += pkt(b"missing-files")
+    if all(map(is_metadata, refs)):
+        options += pkt(RESTORE_OPTION)
+    capabilities = f"{CAPABILITIES} object-format={object_format.value}"
+    if options:
+        capabilities += " push-options"
+    lines[0] += f"\0{capabilities}".encode()
     return b"".join(map(pkt, lines)) + FLUSH_PKT + (options and options + FLUSH_PKT)
 
 

@@ -109,11 +109,10 @@ def _push(
     except CommandError as error:
         if error.code is Exit.UNAVAILABLE:
             return False
-        if not (
-            isinstance(error, PushFailed)
-            and error.transaction_path
-            and (outcome := outcome_at(url, error.transaction_path, SETTLED_S))
-        ):
+        if not (isinstance(error, PushFailed) and error.transaction_path):
+            raise
+        outcome = outcome_at(url, error.transaction_path, SETTLED_S)
+        if not outcome:
             raise
         return outcome == "committed"
     return True

@@ -91,10 +91,10 @@ class Splitter:
         yield Piece(rest, set())
 
     def _of_commits(self, commits: Sequence[_Commit]) -> Iterator[Piece]:
-        tips = {commit.oid for commit in commits} - {
-            parent for commit in commits for parent in commit.parents
-        }
-        if commits[0].size_bytes <= self._bytes_max and (pack := self._pack(tips)):
+        parents = {parent for commit in commits for parent in commit.parents}
+        tips = {commit.oid for commit in commits} - parents
+        pack = self._pack(tips) if commits[0].size_bytes <= self._bytes_max else None
+        if pack:
             yield self._piece(pack, tips)
         elif len(commits) > 1:
             for half in _halves(commits):
