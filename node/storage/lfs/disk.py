@@ -74,9 +74,8 @@ class DiskFiles:
         ]
         # A process may have died after renaming a file, but before syncing the folder.
         if durably and not lacking:
-            for folder in {
-                folder for file in files for folder in self._path(file.sha256).parents[:3]
-            }:
+            folders = {folder for file in files for folder in self._path(file.sha256).parents[:3]}
+            for folder in folders:
                 fsync(folder)
         return lacking
 
@@ -121,15 +120,19 @@ class DiskFiles:
         *,
         rescue: bool,
     ) -> tuple[int, int]:
-        self._spared = spared = set(self._kept)
+        spared = set(self._kept)
+        self._spared = spared
         try:
-            others = await self._threads.run(self._others, prefix, await named())
+            referenced = await named()
+            others = await self._threads.run(self._others, prefix, referenced)
+
             now = time.monotonic()
             before = self._unnamed_at.get(prefix, {})
-            since = self._unnamed_at[prefix] = {
-                name: before.get(name, now) for name in others - spared
-            }
-            self._dying = doomed = {name for name, at in since.items() if now - at >= older_s}
+            since = {name: before.get(name, now) for name in others - spared}
+            self._unnamed_at[prefix] = since
+
+            doomed = {name for name, at in since.items() if now - at >= older_s}
+            self._dying = doomed
             if doomed:
                 await self._threads.finish(self._remove, doomed, rescue)
         finally:

@@ -53,10 +53,11 @@ class DiskIncomingFile:
     def _append(self, piece: bytes) -> None:
         descriptor = self._opened()
         write_all(descriptor, piece)
-        start_write_back(descriptor, self.size_bytes, self.size_bytes + len(piece))
+        end = self.size_bytes + len(piece)
+        start_write_back(descriptor, self.size_bytes, end)
         self._hash.update(piece)
-        # Keeps the final sync short (L2).
-        if (self.size_bytes + len(piece)) // SYNC_BYTES > self.size_bytes // SYNC_BYTES:
+        # Regular syncs keep the final sync short (L2).
+        if end // SYNC_BYTES > self.size_bytes // SYNC_BYTES:
             os.fsync(descriptor)
 
     def _opened(self) -> int:
@@ -64,9 +65,8 @@ class DiskIncomingFile:
             # Never create the data directory itself.
             for folder in (self._part.parent.parent, self._part.parent):
                 folder.mkdir(exist_ok=True)
-            self._descriptor = os.open(
-                self._part, os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o444
-            )
+            flags = os.O_RDWR | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC
+            self._descriptor = os.open(self._part, flags, 0o444)
         return self._descriptor
 
     async def read(self, at: int) -> bytes:
@@ -91,13 +91,12 @@ class DiskIncomingFile:
             os.close(descriptor)
 
     async def finish(self) -> None:
-        if (self.size_bytes, self._hash.hexdigest()) != (self._file.size_bytes, self._file.sha256):
+        if self.size_bytes != self._file.size_bytes or self._hash.hexdigest() != self._file.sha256:
             raise FileRefused("the content does not match its SHA-256")
         await self._threads.finish(self._finish)
 
     def _finish(self) -> None:
-        """Syncs the file and moves it into place, replacing any existing copy, which may be
-        corrupt."""
+        """Syncs the file and moves it into place. It replaces any copy, which may be corrupt."""
         os.fsync(self._opened())
         self._target.parent.mkdir(exist_ok=True)
         new = not self._target.exists()
@@ -106,8 +105,7 @@ class DiskIncomingFile:
             for folder in self._target.parents[:3]:
                 fsync(folder)
         except OSError:
-            # Remove the file: a later fsync would report success even though the data is not
-            # durable.
+            # Remove the file: a later fsync would succeed even though the data is not durable.
             if new:
                 self._target.unlink(missing_ok=True)
             raise

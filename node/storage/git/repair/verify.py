@@ -57,11 +57,9 @@ def verify_refs(locations: Locations, register: Register) -> list[Finding]:
     except StorageError as error:
         return [Finding("repository", str(error))]
     if not register.exists:
-        return (
-            [Finding("repository", "it was deleted, but its folder still exists")]
-            if folder is not None
-            else []
-        )
+        if folder is None:
+            return []
+        return [Finding("repository", "it was deleted, but its folder still exists")]
     if folder is None:
         return [Finding("repository", "it is missing")]
     if not usable(folder):
@@ -114,12 +112,13 @@ def _readable(path: Path) -> bool:
 
 
 def _refs(folder: Path, register: Register) -> Iterator[Finding]:
-    # Read first, because parsing packed-refs can take seconds.
+    # Loose refs are read first, because parsing packed-refs can take seconds.
     loose: dict[RefName, Oid | None] = dict(_loose(folder))
     packed = _packed(folder, register.object_format)
     if packed is None:
         yield Finding("refs", "packed-refs is corrupt")
         packed = {}
+
     refs = register.refs.resident
     wrong = [
         ref for ref, oid in loose.items() if oid is None or ref not in refs or refs[ref].oid != oid
@@ -127,8 +126,10 @@ def _refs(folder: Path, register: Register) -> Iterator[Finding]:
     wrong += [ref for ref, value in packed.items() if ref not in loose and refs.get(ref) != value]
     wrong += [ref for ref in packed if ref not in refs and ref in loose]
     wrong += [ref for ref in refs if ref not in loose and ref not in packed]
+
+    # Journal-only refs do not count, because the next write removes them.
     named = sorted({ref for ref in wrong if in_files(register.refs, ref)})
-    if named:  # the next write removes journal-only refs
+    if named:
         more = f" and {len(named) - SHOWN_MAX} more" if len(named) > SHOWN_MAX else ""
         # A damaged name may not be UTF-8.
         shown = ", ".join(named[:SHOWN_MAX]).encode("utf-8", "backslashreplace").decode()
@@ -146,6 +147,7 @@ def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | N
     header, *lines = content.removesuffix(b"\n").split(b"\n")
     if header != PACKED_HEADER.rstrip(b"\n") or not content.endswith(b"\n"):
         return None
+
     found: dict[RefName, Ref] = {}
     last: RefName | None = None
     for line in lines:
@@ -170,16 +172,15 @@ def _packed(folder: Path, object_format: ObjectFormat) -> dict[RefName, Ref] | N
 
 def _loose(folder: Path) -> Iterator[tuple[RefName, Oid | None]]:
     for here, folders, files in os.walk(folder / "refs", onerror=_raise_environmental):
-        for name in [*files, *(name for name in folders if Path(here, name).is_symlink())]:
+        links = [name for name in folders if Path(here, name).is_symlink()]
+        for name in files + links:
             path = Path(here, name)
             if name.endswith(".lock"):
                 continue  # a temporary file, which was left by a crash or is still being written
             content = _content(path) or b""
             whole = content.endswith(b"\n") and _OID.fullmatch(content[:-1])
-            yield (
-                RefName(str(path.relative_to(folder))),
-                Oid(content[:-1].decode()) if whole else None,
-            )
+            oid = Oid(content[:-1].decode()) if whole else None
+            yield RefName(str(path.relative_to(folder))), oid
 
 
 def _raise_environmental(error: OSError) -> None:
@@ -214,11 +215,12 @@ def verify_presence(locations: Locations, name: str, packs: Sequence[PackRef]) -
 def intact_packs(locations: Locations, name: str, packs: Sequence[PackRef]) -> frozenset[PackRef]:
     """The tiny packs whose files have the right checksums. Blocking."""
     folder = locations.find(name)
+    if folder is None:
+        return frozenset()
     return frozenset(
         pack
         for pack in packs
-        if folder is not None
-        and _is(f"{pack_base(folder, pack)}.pack", pack.sha256)
+        if _is(f"{pack_base(folder, pack)}.pack", pack.sha256)
         and _is(f"{pack_base(folder, pack)}.idx", pack.index_sha256)
     )
 
@@ -254,11 +256,13 @@ class Hashing:
 
 def verify_index(locations: Locations, name: str) -> Finding | None:
     """Verifies the trailers of the multi-pack index and its bitmap. Blocking."""
-    if (folder := locations.find(name)) is None:
+    folder = locations.find(name)
+    if folder is None:
         return None
     for path in (folder / INDEX_OVER_PACKS, *beside_index(folder / "objects" / "pack")):
         with suppress(FileNotFoundError):  # the file does not exist, or has just been replaced
-            if (not _readable(path) and os.path.lexists(path)) or not has_valid_trailer(path):
+            unreadable = not _readable(path) and os.path.lexists(path)
+            if unreadable or not has_valid_trailer(path):
                 return Finding(PART_INDEX, "its checksum is wrong")
     return None
 
@@ -275,9 +279,8 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         return Finding("repository", str(error))
     environment = git.environment({}, {"GIT_DIR": str(folder)})
     arguments = ["fsck", "--connectivity-only", "--no-dangling", "--no-progress", "--no-reflogs"]
-    spawned = git.spawn(
-        arguments, environment, folder, nice=19, stored_bytes=pack_bytes_in(folder / "objects")
-    )
+    stored_bytes = pack_bytes_in(folder / "objects")
+    spawned = git.spawn(arguments, environment, folder, nice=19, stored_bytes=stored_bytes)
     try:
         assert spawned.process.stdin is not None
         assert spawned.process.stdout is not None
@@ -288,11 +291,11 @@ def verify_objects(git: Git, locations: Locations, name: str) -> Finding | None:
         code, errors = spawned.wait()
     finally:
         spawned.end()
+
     if code == 0:
         return None
-    words = (errors + said.decode("utf-8", "replace")).strip().splitlines() or [
-        f"git fsck ended with {code}"
-    ]
+    lines = (errors + said.decode("utf-8", "replace")).strip().splitlines()
+    reason = lines[0][:200] if lines else f"git fsck ended with {code}"
     if not 0 < code < FATAL or mentions_environment(errors):
-        raise StorageError(f"git fsck could not check {name}: {words[0][:200]}")
-    return Finding("objects", words[0][:200])
+        raise StorageError(f"git fsck could not check {name}: {reason}")
+    return Finding("objects", reason)

@@ -94,11 +94,11 @@ def moved_aside(folder: Path) -> list[Path]:
 def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
     """Detects a new journal in a used data directory. Such a node must not found a cluster.
     Returns the evidence, or ""."""
-    if (
-        epochs.read_member_record(db).state is not MemberState.NEW
-        or db.execute("SELECT 1 FROM registers").fetchone()
-    ):
+    if epochs.read_member_record(db).state is not MemberState.NEW:
         return ""
+    if db.execute("SELECT 1 FROM registers").fetchone():
+        return ""
+
     kept = moved_aside(data_dir / FOLDER_NAME)
     if kept:
         reason = (
@@ -132,6 +132,7 @@ def _open_checked(
         connection, identity = open_database(data_dir, node, cluster)
         lose(connection, str(error))
         return connection, identity
+
     try:
         damaged = None if untouched else damaged_records(connection)
         if damaged:
@@ -160,8 +161,7 @@ def damaged_records(db: sqlite3.Connection) -> list[str]:
 
 
 def lose(db: sqlite3.Connection, reason: str) -> None:
-    """Marks the node as rejoining, and drops unreadable rows and rows with unknown keys, in one
-    transaction."""
+    """Atomically marks the node as rejoining, and drops unreadable rows and unknown keys."""
     db.execute("BEGIN IMMEDIATE")
     try:
         epochs.mark_lost(db, reason, time.time_ns() // 1_000_000)
@@ -197,20 +197,18 @@ def check_header(path: Path) -> None:
         return  # opening the file reports the error
     if not header:
         return
-    fixed = header[:16] == b"SQLite format 3\x00" and header[18:24] in (
-        b"\x01\x01\x00\x40\x20\x20",
-        b"\x02\x02\x00\x40\x20\x20",
-    )
-    if len(header) < 100 or not fixed or header[56:60] not in (b"\0\0\0\0", b"\0\0\0\1"):
+
+    has_magic = header[:16] == b"SQLite format 3\x00"
+    has_known_format = header[18:24] in (b"\x01\x01\x00\x40\x20\x20", b"\x02\x02\x00\x40\x20\x20")
+    has_known_encoding = header[56:60] in (b"\0\0\0\0", b"\0\0\0\1")
+    if len(header) < 100 or not (has_magic and has_known_format and has_known_encoding):
         raise JournalDamaged(None, DamagedPart.DATABASE, "its header is corrupt")
 
 
 def _move_aside(folder: Path) -> str:
     """Returns the folder to which the files were moved."""
-    aside = (
-        folder
-        / f"damaged-{time.strftime('%Y%m%d-%H%M%S', time.gmtime())}-{time.time_ns() % 1_000_000:06}"
-    )
+    timestamp = time.strftime("%Y%m%d-%H%M%S", time.gmtime())
+    aside = folder / f"damaged-{timestamp}-{time.time_ns() % 1_000_000:06}"
     try:
         left = [folder / name for name in _FILES if (folder / name).exists()]
         if not left:

@@ -96,9 +96,11 @@ def count_start(db: sqlite3.Connection) -> None:
         db.execute(
             "UPDATE life SET state = ?, founders = '[]', reason = ?, since_ms = ?, tried = 0", row
         )
+
     if unrestored.is_damaged(db):
         mark_lost(db, unrestored.DAMAGED, time.time_ns() // 1_000_000)
         unrestored.replace(db, ())
+
     db.execute(
         "UPDATE life SET boot = boot + 1, nonce = ?, began = writes", (secrets.token_hex(8),)
     )
@@ -138,14 +140,12 @@ def is_torn(db: sqlite3.Connection) -> bool:
 
 
 def _sum(db: sqlite3.Connection) -> int:
-    row = (
-        db.execute(
-            "SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life"
-        ).fetchone()
-        or ()
-    )
+    query = "SELECT boot, nonce, began, state, founders, reason, since_ms, tried FROM life"
+    columns = list(db.execute(query).fetchone() or ())
     enrolled = db.execute("SELECT node, incarnation, life FROM enrolled ORDER BY node").fetchall()
-    return row_sum("life", *row, *(column for each in enrolled for column in each))
+    for row in enrolled:
+        columns.extend(row)
+    return row_sum("life", *columns)
 
 
 def _seal(db: sqlite3.Connection) -> None:
@@ -163,16 +163,18 @@ class SqliteEpochs:
         enrolled = db.execute("SELECT node, incarnation FROM enrolled").fetchall()
         self._enrolled = {NodeId(node): incarnation for node, incarnation in enrolled}
         rows = db.execute("SELECT node, life, sum FROM seen").fetchall()
-        whole = [
-            (node, epoch) for node, epoch, kept in rows if row_sum("seen", node, epoch) == kept
-        ]
         self.seen: Mapping[NodeId, JournalEpoch] = {
-            NodeId(node): epoch_from_text(epoch) for node, epoch in whole
+            NodeId(node): epoch_from_text(epoch)
+            for node, epoch, kept_sum in rows
+            if row_sum("seen", node, epoch) == kept_sum
         }
         self.unrestored = left
-        # Whether the current transaction raised the write count; writer thread only.
+
+        # Only the writer thread uses these two fields.
         self._written = False
-        self.forgot = False  # whether the current transaction deleted history; writer thread only
+        """Whether the current transaction raised the write count."""
+        self.forgot = False
+        """Whether the current transaction deleted history."""
 
     def begin(
         self,
@@ -193,34 +195,30 @@ class SqliteEpochs:
         return merged(tuple(self._enrolled.items())) if self._enrolled else ()
 
     async def found(self, founders: Sequence[str], at_ms: int) -> None:
-        await self._stand(
-            MemberRecord(
-                MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=self.member_record.tried
-            )
-        )
+        tried = self.member_record.tried
+        record = MemberRecord(MemberState.MEMBER, tuple(founders), since_ms=at_ms, tried=tried)
+        await self._stand(record)
 
     async def add_founders(self, founders: Sequence[str]) -> None:
-        await self._submit(
-            lambda db: _write_member_record(
-                db, replace(read_member_record(db), founders=tuple(founders))
-            )
-        )
-        self.member_record = replace(
-            self.member_record, founders=merge_founders(self.member_record.founders, founders)
-        )
+        def write(db: sqlite3.Connection) -> None:
+            stored = read_member_record(db)
+            _write_member_record(db, replace(stored, founders=tuple(founders)))
+
+        await self._submit(write)
+        all_founders = merge_founders(self.member_record.founders, founders)
+        self.member_record = replace(self.member_record, founders=all_founders)
 
     async def mark_rejoining(self, reason: str, at_ms: int) -> None:
-        rejoining = replace(
-            self.member_record, state=MemberState.REJOINING, reason=str(reason), since_ms=at_ms
-        )
-        await self._stand(
-            self.member_record if self.member_record.state is MemberState.REJOINING else rejoining
-        )
+        record = self.member_record
+        if record.state is not MemberState.REJOINING:
+            record = replace(
+                record, state=MemberState.REJOINING, reason=str(reason), since_ms=at_ms
+            )
+        await self._stand(record)
 
     async def keep_attempt(self, incarnation: int) -> None:
-        await self._stand(
-            replace(self.member_record, tried=max(self.member_record.tried, incarnation))
-        )
+        tried = max(self.member_record.tried, incarnation)
+        await self._stand(replace(self.member_record, tried=tried))
 
     async def clear_rejoining(
         self, incarnation: int, incarnations: Incarnations, at_ms: int
@@ -234,8 +232,10 @@ class SqliteEpochs:
 
     async def enrol(self, node: NodeId, incarnation: int, epoch: str) -> Enrolment:
         known = await self._submit(lambda db: self._enrol(db, node, incarnation, epoch))
-        self._enrolled[node] = max(self._enrolled.get(node, FIRST), known[0])
-        return Enrolment(incarnation > FIRST and known == (incarnation, epoch), known[0])
+        highest, _ = known
+        self._enrolled[node] = max(self._enrolled.get(node, FIRST), highest)
+        granted = incarnation > FIRST and known == (incarnation, epoch)
+        return Enrolment(granted, highest)
 
     def _enrol(
         self, db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str
@@ -287,7 +287,8 @@ class SqliteEpochs:
 
     async def mark_restored(self, *repositories: RepoId) -> None:
         def recount(removing: "asyncio.Future[int]") -> None:
-            self.unrestored.rows -= 0 if removing.exception() else removing.result()
+            if not removing.exception():
+                self.unrestored.rows -= removing.result()
 
         removing = self._submit(lambda db: unrestored.remove(db, repositories))
         removing.add_done_callback(recount)
@@ -318,9 +319,8 @@ class SqliteEpochs:
         self._remember(record)
 
     def _remember(self, record: MemberRecord) -> None:
-        self.member_record = replace(
-            record, founders=merge_founders(self.member_record.founders, record.founders)
-        )
+        founders = merge_founders(self.member_record.founders, record.founders)
+        self.member_record = replace(record, founders=founders)
 
 
 def rewrite_unchanged(db: sqlite3.Connection) -> None:
@@ -339,11 +339,14 @@ def read_epoch(db: sqlite3.Connection, journal: str) -> JournalEpoch:
 
 
 def read_member_record(db: sqlite3.Connection) -> MemberRecord:
-    state, founders, *rest = db.execute(
-        "SELECT state, founders, reason, since_ms, tried FROM life"
-    ).fetchone()
+    query = "SELECT state, founders, reason, since_ms, tried FROM life"
+    state, founders, reason, since_ms, tried = db.execute(query).fetchone()
     return MemberRecord(
-        MemberState(state), msgspec.json.decode(founders, type=tuple[str, ...]), *rest
+        state=MemberState(state),
+        founders=msgspec.json.decode(founders, type=tuple[str, ...]),
+        reason=reason,
+        since_ms=since_ms,
+        tried=tried,
     )
 
 
@@ -376,12 +379,8 @@ def _read_named(
 ) -> dict[RepoId, HeldRecord | None]:
     found: dict[RepoId, HeldRecord | None] = {}
     size_bytes = 0
-    stored = {
-        key
-        for (key,) in db.execute(
-            f"SELECT repository FROM registers WHERE repository {AMONG}", among(repositories)
-        )
-    }
+    query = f"SELECT repository FROM registers WHERE repository {AMONG}"
+    stored = {key for (key,) in db.execute(query, among(repositories))}
     for repository in repositories:
         with suppress(JournalDamaged):  # the scrub repairs it
             row, text = read_row(db, repository) if repository in stored else (None, None)
@@ -404,20 +403,18 @@ def _held(row: RegisterRow, accepted: str | None, members: VoterSet) -> HeldReco
 def _enrol(db: sqlite3.Connection, node: NodeId, incarnation: int, epoch: str) -> tuple[int, str]:
     """Stores the incarnation if it is the node's highest.
     Returns the highest incarnation and the first epoch to claim it."""
-    known: tuple[int, str] | None = db.execute(
-        "SELECT incarnation, life FROM enrolled WHERE node = ?", (node,)
-    ).fetchone()
-    if incarnation <= (known[0] if known else FIRST):
-        return known or (FIRST, "")
+    query = "SELECT incarnation, life FROM enrolled WHERE node = ?"
+    highest, claimed_by = db.execute(query, (node,)).fetchone() or (FIRST, "")
+    if incarnation <= highest:
+        return highest, claimed_by
     db.execute("INSERT OR REPLACE INTO enrolled VALUES (?, ?, ?)", (node, incarnation, epoch))
     _seal(db)
     return incarnation, epoch
 
 
 def _write_member_record(db: sqlite3.Connection, record: MemberRecord) -> None:
-    founders = msgspec.json.encode(
-        merge_founders(read_member_record(db).founders, record.founders)
-    ).decode()
+    stored = read_member_record(db)
+    founders = msgspec.json.encode(merge_founders(stored.founders, record.founders)).decode()
     row = (record.state.value, founders, record.reason, record.since_ms, record.tried)
     db.execute("UPDATE life SET state = ?, founders = ?, reason = ?, since_ms = ?, tried = ?", row)
     _seal(db)
@@ -427,10 +424,8 @@ def _clear(
     db: sqlite3.Connection, record: MemberRecord, incarnation: int, incarnations: Incarnations
 ) -> None:
     identity = db.execute("SELECT schema, node, cluster, journal FROM identity").fetchone()
-    db.execute(
-        "UPDATE identity SET incarnation = ?, sum = ?",
-        (incarnation, row_sum("identity", *identity, incarnation)),
-    )
+    checksum = row_sum("identity", *identity, incarnation)
+    db.execute("UPDATE identity SET incarnation = ?, sum = ?", (incarnation, checksum))
     for node, number in incarnations:
         _enrol(db, node, number, "")
     _write_member_record(db, record)

@@ -144,12 +144,10 @@ class HistoryRow(NamedTuple):
 
     def check_change(self) -> None:
         """Like ``check``, but does not verify the certificate."""
-        if (
-            history_sum(
-                self.repository, self.version, self.digest, self.change, self.committed_at_ms
-            )
-            != self.sum
-        ):
+        computed = history_sum(
+            self.repository, self.version, self.digest, self.change, self.committed_at_ms
+        )
+        if computed != self.sum:
             detail = "a committed change is corrupt"
             raise JournalDamaged(RepoId(self.repository), DamagedPart.HISTORY, detail, self.version)
 
@@ -231,12 +229,13 @@ def read_record_row(
         if db.execute(_TRACES, (repository, repository)).fetchone():
             raise JournalDamaged(repository, DamagedPart.RECORD, "the acceptor record is missing")
         return None, None
+
     *columns, record_sum, value_sum, accepted, kept_sum = found
     row = RegisterRow(*columns)
     if row.record_sum != record_sum:
         raise JournalDamaged(repository, DamagedPart.RECORD, "the acceptor record is corrupt")
-    held = 0 if accepted is None else accepted_sum(repository, accepted)
-    if (held, kept_sum or 0) != (row.accepted_sum, row.accepted_sum):
+    computed_sum = 0 if accepted is None else accepted_sum(repository, accepted)
+    if computed_sum != row.accepted_sum or (kept_sum or 0) != row.accepted_sum:
         raise JournalDamaged(repository, DamagedPart.RECORD, "the accepted change is corrupt")
     return (row, value_sum), accepted
 
@@ -270,8 +269,8 @@ _WRITE = f"""
     ON CONFLICT (repository) DO UPDATE SET
     {", ".join(f"{column} = excluded.{column}" for column in _WRITTEN[1:])}"""
 _TRACES = (
-    "SELECT 1 FROM accepted WHERE repository = ? UNION ALL SELECT 1 FROM history WHERE "
-    "repository = ? LIMIT 1"
+    "SELECT 1 FROM accepted WHERE repository = ? "
+    "UNION ALL SELECT 1 FROM history WHERE repository = ? LIMIT 1"
 )
 """Finds a repository's rows in other tables.
 If they exist but the ``registers`` row is missing, that row's key is damaged."""

@@ -33,9 +33,8 @@ class _Rows:
         self._sum = f"SELECT sum FROM {table} WHERE repository = ? AND name = ?"
         self._drop = f"DELETE FROM {table} WHERE repository = ? AND name = ?"
         self._drop_all = f"DELETE FROM {table} WHERE repository = ?"
-        self._store = (
-            f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {'?, ' * len(columns.split())}?)"
-        )
+        placeholders = ", ".join("?" for _ in columns.split())
+        self._store = f"INSERT OR REPLACE INTO {table} VALUES (?, ?, {placeholders}, ?)"
 
     def read(self, db: sqlite3.Connection, repository: str, wanted_sum: int) -> dict[Any, Columns]:
         """Raises ``JournalDamaged`` if a row is damaged or missing."""
@@ -44,8 +43,7 @@ class _Rows:
     def each(
         self, db: sqlite3.Connection, repository: str, wanted_sum: int
     ) -> Iterator[tuple[Any, Columns]]:
-        """Like ``read``, but yields one row at a time, and reports damage only after the last
-        row."""
+        """Like ``read``, but yields one row at a time, and reports damage only at the end."""
         total = 0
         for row in db.execute(self._all, (repository,)):
             total ^= row_sum(self._table, repository, *row[:-1])
@@ -101,12 +99,8 @@ _LOCKS = _Rows("locks", "id, holder, at_ms")
 
 def read_refs(db: sqlite3.Connection, row: RegisterRow) -> RefTable:
     """Raises ``JournalDamaged``."""
-    return RefTable(
-        {
-            name: Ref(*columns)
-            for name, columns in _REFS.read(db, row.repository, row.refs_sum).items()
-        }
-    )
+    rows = _REFS.read(db, row.repository, row.refs_sum)
+    return RefTable({name: Ref(*columns) for name, columns in rows.items()})
 
 
 def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
@@ -118,12 +112,11 @@ def check_refs(db: sqlite3.Connection, row: RegisterRow) -> None:
 def read_packs(db: sqlite3.Connection, row: RegisterRow) -> Table[str, ListedPack]:
     """Raises ``JournalDamaged``."""
     rows = _PACKS.read(db, row.repository, row.packs_sum)
-    return Table(
-        {
-            name: ListedPack(PackRef(name, *columns), version)
-            for name, (*columns, version) in rows.items()
-        }
-    )
+    packs = {
+        name: ListedPack(PackRef(name, *columns), version)
+        for name, (*columns, version) in rows.items()
+    }
+    return Table(packs)
 
 
 def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:
@@ -139,11 +132,9 @@ def read_files(db: sqlite3.Connection, row: RegisterRow) -> FileTable:
 def read_locks(db: sqlite3.Connection, row: RegisterRow) -> Table[str, Lock]:
     """Raises ``JournalDamaged``."""
     rows = _LOCKS.read(db, row.repository, row.locks_sum)
-    return (
-        Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()})
-        if rows
-        else NO_LOCKS
-    )
+    if not rows:
+        return NO_LOCKS
+    return Table({path: Lock(number, path, *rest) for path, (number, *rest) in rows.items()})
 
 
 def unsynced_uses(
@@ -183,6 +174,7 @@ def store_change(
         return row._replace(sequence=sequence, marked=row.version)
     if change.kind in LFS:
         return _store_lfs(db, row._replace(sequence=sequence), change)
+
     if change.chosen_format and not read_extras(row.voters).chosen_format:
         row = row._replace(voters=_voters_after(row, change))
     head = row.head
@@ -196,11 +188,10 @@ def store_change(
             packs[name] = None
         for pack in request.packs:
             packs[pack.name] = _columns(pack, row.version)
-    sums = (
-        _REFS.change(db, repository, row.refs_sum, refs),
-        _PACKS.change(db, repository, row.packs_sum, packs),
-    )
-    return row._replace(sequence=sequence, head=head, refs_sum=sums[0], packs_sum=sums[1])
+
+    refs_sum = _REFS.change(db, repository, row.refs_sum, refs)
+    packs_sum = _PACKS.change(db, repository, row.packs_sum, packs)
+    return row._replace(sequence=sequence, head=head, refs_sum=refs_sum, packs_sum=packs_sum)
 
 
 def _voters_after(row: RegisterRow, change: Change) -> str:
@@ -210,9 +201,8 @@ def _voters_after(row: RegisterRow, change: Change) -> str:
     extras = read_extras(before)
     kept_format = None if change.kind is ChangeKind.CREATE else extras.chosen_format
     labeled = request.label.version if request.label else extras.labeled
-    return voters_to_text(
-        voters, VoterExtras(labeled, chosen_format=kept_format or change.chosen_format)
-    )
+    chosen_format = kept_format or change.chosen_format
+    return voters_to_text(voters, VoterExtras(labeled, chosen_format=chosen_format))
 
 
 def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> RegisterRow:
@@ -235,31 +225,31 @@ def _store_lfs(db: sqlite3.Connection, row: RegisterRow, change: Change) -> Regi
 def store_value(db: sqlite3.Connection, row: RegisterRow, value: Register) -> RegisterRow:
     """Stores the whole value, replacing any existing rows."""
     created = value.position != ORIGIN
+    voters = None
+    if created:
+        extras = VoterExtras(value.labeled, chosen_format=value.chosen_format)
+        voters = voters_to_text(value.voters, extras)
+
+    refs = ((name, (ref.oid, ref.peeled)) for name, ref in value.refs.items())
+    refs_sum = _REFS.replace(db, row.repository, refs)
+    packs = ((name, _columns(each.pack, each.version)) for name, each in value.packs.items())
+    packs_sum = _PACKS.replace(db, row.repository, packs)
+    files = ((name, _file_columns(each)) for name, each in value.files.items())
+    files_sum = _FILES.replace(db, row.repository, files)
+    locks = ((path, _lock_columns(lock)) for path, lock in value.locks.items())
+    locks_sum = _LOCKS.replace(db, row.repository, locks)
+
     return row._replace(
         present=int(value.exists),
         name=value.name,
         head=value.head if created else "",
-        voters=voters_to_text(
-            value.voters, VoterExtras(value.labeled, chosen_format=value.chosen_format)
-        )
-        if created
-        else None,
+        voters=voters,
         floor=value.deleted_at_version,
         marked=value.marked,
-        refs_sum=_REFS.replace(
-            db, row.repository, ((name, (ref.oid, ref.peeled)) for name, ref in value.refs.items())
-        ),
-        packs_sum=_PACKS.replace(
-            db,
-            row.repository,
-            ((name, _columns(it.pack, it.version)) for name, it in value.packs.items()),
-        ),
-        files_sum=_FILES.replace(
-            db, row.repository, ((name, _file_columns(each)) for name, each in value.files.items())
-        ),
-        locks_sum=_LOCKS.replace(
-            db, row.repository, ((path, _lock_columns(lock)) for path, lock in value.locks.items())
-        ),
+        refs_sum=refs_sum,
+        packs_sum=packs_sum,
+        files_sum=files_sum,
+        locks_sum=locks_sum,
         dropped=value.dropped,
     )
 

@@ -54,12 +54,15 @@ def at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | No
 def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryRow | None:
     """Like ``at``, but searches only the compressed blocks."""
     holders = list(_blocks(db, repository, version - 1, version))
-    found = next((row for block in holders for row in block.rows(version - 1, version)), None)
-    if holders and found is None:
+    for block in holders:
+        found = block.rows(version - 1, version)
+        if found:
+            return found[0]
+    if holders:
         raise JournalDamaged(
             RepoId(repository), DamagedPart.HISTORY, "a block of old history is corrupt", version
         )
-    return found
+    return None
 
 
 def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
@@ -73,10 +76,11 @@ def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:
     Damaged blocks and empty blocks are simply deleted."""
     for found in db.execute(_THAW, (repository, version)).fetchall():
         for row in Block._make(found).rows():
-            taken = db.execute(
-                "SELECT 1 FROM history WHERE sequence = ?", (row.sequence,)
-            ).fetchone()
-            db.execute(_RESTORE, row._replace(sequence=old_sequence(db)) if taken else row)
+            query = "SELECT 1 FROM history WHERE sequence = ?"
+            taken = db.execute(query, (row.sequence,)).fetchone()
+            if taken:
+                row = row._replace(sequence=old_sequence(db))
+            db.execute(_RESTORE, row)
 
 
 def old_sequence(db: sqlite3.Connection) -> int:
