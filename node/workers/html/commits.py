@@ -42,19 +42,15 @@ def log(git: Git, job: PageJob) -> PageResult:
     if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
         git.advise("log", "--follow", job.rev, *where)
         history = history_of(git, commit, job.path, skipped + SHOWN + 1)
-        found = (
-            git.commits("--no-walk=unsorted", *history.oids[skipped:])
-            if history.oids[skipped:]
-            else []
-        )
+        oids = history.oids[skipped:]
+        found = git.commits("--no-walk=unsorted", *oids) if oids else []
     else:
         found = git.commits(f"--skip={skipped}", f"-n{SHOWN + 1}", commit, *where) if plain else []
     if not found:
-        raise Absent(
-            "There are no more commits."
-            if job.page > 1
-            else f"No commit of {visible(job.rev)} contains {visible(job.path)}."
-        )
+        if job.page > 1:
+            raise Absent("There are no more commits.")
+        raise Absent(f"No commit of {visible(job.rev)} contains {visible(job.path)}.")
+
     html = render(
         "log.html",
         job,
@@ -63,12 +59,8 @@ def log(git: Git, job: PageJob) -> PageResult:
         history=history,
         command=git.advice,
     )
-    return PageResult(
-        visible(f"Commits of {job.path + ' at ' if job.path else ''}{job.rev}"),
-        html,
-        commit=commit,
-        hurried=history.hurried,
-    )
+    title = f"Commits of {job.path} at {job.rev}" if job.path else f"Commits of {job.rev}"
+    return PageResult(visible(title), html, commit=commit, hurried=history.hurried)
 
 
 def one(git: Git, job: PageJob) -> PageResult:
@@ -91,24 +83,19 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     body, whole = git.limited_output(
         "log", "-n1", f"--format={part}", oid, bytes_max=MESSAGE_BYTES_MAX
     )
-    diff = diffs.between(
-        git, job, next(iter(commit.parents), git.object_format.empty_tree), commit.oid
-    )
-    words = (
-        "for-each-ref",
-        "--format=%(refname)",
-        f"--contains={commit.oid}",
-        "refs/heads",
-        "refs/tags",
-    )
+    empty_tree = git.object_format.empty_tree
+    parent = commit.parents[0] if commit.parents else empty_tree
+    diff = diffs.between(git, job, parent, commit.oid)
+
+    options = ("--format=%(refname)", "--sort=creatordate", f"--contains={commit.oid}")
+    words = ("for-each-ref", *options, "refs/heads", "refs/tags")
     try:
-        refs, complete = git.limited_output(
-            *words[:2], "--sort=creatordate", *words[2:], for_s=CONTAINS_S
-        )
+        refs, complete = git.limited_output(*words, for_s=CONTAINS_S)
     except TooMuch:  # one of the refs has a date that git cannot sort
         refs = b""
         complete = False
     having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
+
     html = render(
         "commit.html",
         job,
@@ -128,35 +115,30 @@ def _having(refs: list[str], git: Git) -> list[str]:
     """Picks from ``refs`` the oldest tag (the first release), and the default branch or, failing
     that, a few other branches."""
     head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
-    branches = sorted(
-        (ref for ref in refs if ref.startswith("refs/heads/")), key=lambda ref: ref != head
-    )
+    branches = [ref for ref in refs if ref.startswith("refs/heads/")]
+    branches.sort(key=lambda ref: ref != head)
+    branches_max = 1 if head in refs else CONTAINS_MAX
     tags = [ref for ref in refs if ref.startswith("refs/tags/")]
-    return list(
-        link_names(git, [*branches[: 1 if head in refs else CONTAINS_MAX], *tags[:1]]).values()
-    )
+    names = link_names(git, branches[:branches_max] + tags[:1])
+    return list(names.values())
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
     base = git.commit_id(job.base_oid, job.base)
     topic = git.commit_id(job.oid, job.rev)
-    behind, ahead = map(
-        int, git.output("rev-list", "--left-right", "--count", f"{base}...{topic}").split()
-    )
+    counts = git.output("rev-list", "--left-right", "--count", f"{base}...{topic}")
+    behind, ahead = map(int, counts.split())
     fork = git.output("merge-base", base, topic, may_find_nothing=True).decode().strip()
     commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")
     diff = diffs.between(git, job, fork, topic) if fork and ahead else None
-    merge = "\n".join(
-        map(
-            shlex.join,
-            (
-                ("git", "switch", job.base.removeprefix("refs/heads/")),
-                ("git", "pull", "--no-rebase", "origin", job.rev),
-                ("git", "push"),
-            ),
-        )
+
+    merge_commands = (
+        ("git", "switch", job.base.removeprefix("refs/heads/")),
+        ("git", "pull", "--no-rebase", "origin", job.rev),
+        ("git", "push"),
     )
+    merge = "\n".join(shlex.join(command) for command in merge_commands)
     html = render(
         "compare.html",
         job,
@@ -177,8 +159,7 @@ def compare(git: Git, job: PageJob) -> PageResult:
 
 
 def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
-    """Renders the tag object ``oid`` and any nested tags, which are shown above the tagged
-    object."""
+    """Renders the tag object ``oid`` and any nested tags, which appear above the tagged object."""
     html = b""
     for _ in range(NESTED_MAX):
         output, complete = git.limited_output("cat-file", "tag", oid, bytes_max=TAG_BYTES_MAX)

@@ -71,14 +71,11 @@ class File(ChangedFile):
 
     @property
     def sides(self) -> tuple[Side | None, Side | None]:
-        """The old and the new side, each only if it is a regular file from which the diff shows a
-        line."""
-        old = Side(
-            self.old_oid,
-            self.old_path,
-            max((row.old for row in self.rows if row.sign == "-"), default=0),
-        )
-        new = Side(self.oid, self.path, max((row.new for row in self.rows), default=0))
+        """The old and the new side, each only if it is a regular file with a line in the diff."""
+        last_old = max((row.old for row in self.rows if row.sign == "-"), default=0)
+        last_new = max((row.new for row in self.rows), default=0)
+        old = Side(self.old_oid, self.old_path, last_old)
+        new = Side(self.oid, self.path, last_new)
         return (
             old if old.last_line and self.old_mode.startswith("100") else None,
             new if new.last_line and self.mode.startswith("100") else None,
@@ -113,24 +110,17 @@ class Diff:
 
 def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
-    words = (
-        "diff-tree",
-        "-r",
-        "-M",
-        "--no-ext-diff",
-        "--no-textconv",
-        *(("-w",) if job.ignore_spaces else ()),
-        old,
-        new,
-    )
+    spaces = ("-w",) if job.ignore_spaces else ()
+    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *spaces, old, new)
     files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
     if job.file > len(files):
         raise Absent("The requested file is not in this diff.")
     shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
+
     lines = sum(file.added + file.removed for file in shown)
-    if (len(files) > FILES_MAX and not job.file) or lines > (
-        FILE_LINES_MAX if job.file else LINES_MAX
-    ):
+    lines_max = FILE_LINES_MAX if job.file else LINES_MAX
+    too_many_files = len(files) > FILES_MAX and not job.file
+    if too_many_files or lines > lines_max:
         patch = b""
         complete = False
     else:
@@ -141,10 +131,12 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
         complete = complete and patch.count(b"\n") <= FILE_LINES_MAX + 1000
     if job.file and not complete:
         raise TooMuch
+
     hunks = dict(_hunks(text_of(patch))) if complete else {}
     for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
         file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
         _decode_rows(file)
+
     binary = [
         file
         for file in shown
@@ -158,15 +150,22 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
         ):
             _compare_as_text(git, job, file, FILE_LINES_MAX - lines)
             lines += len(file.rows)
-    return Diff(files, shown, complete, _highlight(git, shown))
+
+    hurried = _highlight(git, shown)
+    return Diff(files, shown, complete, hurried)
 
 
 def _highlight(git: Git, files: Sequence[File]) -> bool:
     """Gives the files their syntax, the collapsed ones last. Returns whether the time ran out."""
     ordered = sorted(files, key=lambda file: file.folded)
     found, hurried = tokenize(git, [side for file in ordered for side in file.sides if side])
+
+    def tokens_by_line(side: Side | None) -> dict[int, Tokens]:
+        lines = found.get(side, ()) if side else ()
+        return dict(enumerate(lines, 1))
+
     for file in files:
-        old, new = (dict(enumerate(found.get(side, ()) if side else (), 1)) for side in file.sides)
+        old, new = map(tokens_by_line, file.sides)
         file.syntax = [
             old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows
         ]
@@ -178,7 +177,8 @@ def _decode_rows(file: File) -> None:
     raw = [(row, row.text.encode(errors="surrogateescape")) for row in file.rows]
     sides = [b"\n".join(text for row, text in raw if row.sign in signs) for signs in (" -", " +")]
     # A hunk does not begin with a byte order mark.
-    old, new = charsets = [charset_of(b"\n" + side) for side in sides]
+    charsets = [charset_of(b"\n" + side) for side in sides]
+    old, new = charsets
     file.charsets = tuple(
         charset
         for charset, side in zip(charsets, sides, strict=True)
@@ -199,21 +199,17 @@ def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
     sides = [b"" if is_zero(oid) else git.blob(oid, BYTES_MAX) for oid in oids]
     if max(map(len, sides)) >= BYTES_MAX:
         return
+
     with TemporaryDirectory() as folder:
         paths = Path(folder, "old"), Path(folder, "new")
         for path, side in zip(paths, sides, strict=True):
             path.write_bytes(decode(side).encode(errors="replace"))
-        words = (
-            "diff",
-            "--no-index",
-            "--text",
-            "--full-index",
-            *(("-w",) if job.ignore_spaces else ()),
-            *map(str, paths),
-        )
+        spaces = ("-w",) if job.ignore_spaces else ()
+        words = ("diff", "--no-index", "--text", "--full-index", *spaces, *map(str, paths))
         patch, complete = git.limited_output(
             *words, bytes_max=BYTES_MAX // 4, may_find_nothing=True
         )
+
     rows = [row for _, hunk in _hunks(text_of(patch)) for row in hunk]
     if complete and len(rows) <= rows_max:
         file.charsets = tuple(charset_of(side) for side in sides if side)
@@ -226,11 +222,9 @@ def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
 def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
     zero = ObjectFormat.of(file.oid).zero
     changes_kind = file.old_mode[:2] != file.mode[:2]
-    return (
-        hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), [])
-        if changes_kind
-        else []
-    )
+    if not changes_kind:
+        return []
+    return hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), [])
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
@@ -238,7 +232,8 @@ def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
 
 
 def _rows(lines: list[str]) -> Iterator[Row]:
-    old = new = 0
+    old = 0
+    new = 0
     for line in lines:
         sign = line[:1]
         text = line[1:].removesuffix("\r")
@@ -256,5 +251,5 @@ def _rows(lines: list[str]) -> Iterator[Row]:
             yield Row("@", 0, 0, text.strip())
         else:
             yield Row(" ", old, new, text)
-            old = old + 1
-            new = new + 1
+            old += 1
+            new += 1

@@ -1,5 +1,4 @@
-"""Renders the page for a path: a file, or a folder with its entries' last commits and its
-README."""
+"""Renders the page for a file, or for a folder with its entries' last commits and its README."""
 
 import re
 from dataclasses import dataclass
@@ -51,9 +50,8 @@ class Shown:
 def show(git: Git, job: PageJob) -> PageResult:
     git.advise("show", f"{job.rev}:{job.path}")
     commit, entry = git.locate(job)
-    result = PageResult(
-        visible(f"{job.path or 'Files'} at {job.rev}"), commit=commit, is_file=entry.is_file
-    )
+    title = visible(f"{job.path or 'Files'} at {job.rev}")
+    result = PageResult(title, commit=commit, is_file=entry.is_file)
     if entry.is_folder:
         _folder(git, job, result)
     elif entry.is_file:
@@ -82,13 +80,8 @@ def _without_lines(git: Git, job: PageJob, entry: Entry, content: bytes) -> Show
         return Shown(instead=f"This is a symbolic link to {visible(text_of(content[:1000]))}")
     if large := _LFS.fullmatch(content):
         git.advise("lfs", "pull", f"--include={job.path}")
-        return Shown(
-            instead=(
-                f"This file of {size(int(large[1]))} is stored by Git LFS. Download it with Raw, "
-                "or run in a clone:"
-            ),
-            command=git.advice,
-        )
+        said = f"This file of {size(int(large[1]))} is stored by Git LFS."
+        return Shown(instead=f"{said} Download it with Raw, or run in a clone:", command=git.advice)
     if PurePosixPath(entry.name).suffix.lower() in IMAGES and not job.source:
         return Shown(image=True)
     if not content:

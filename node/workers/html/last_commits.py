@@ -21,8 +21,7 @@ from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
-"""The history walk stops this long before the page's deadline, to leave time for the remaining
-work."""
+"""The history walk stops this long before the page's deadline, to leave time for other work."""
 
 _ENTRIES = {
     each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat
@@ -44,20 +43,19 @@ def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> 
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
         walk = _Walk(reader, job, start)
-        entries = {
-            entry: name
-            for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree)
-            if (name := _name(entry)) in names
-        }
+        entries = {}
+        for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree):
+            name = _name(entry)
+            if name in names:
+                entries[entry] = name
         entries[_FOLDER] = ""
         oids = walk.run(list(entries), ends_at)
+
     if not job.path:  # the root folder always shows the tip commit, even an empty commit
         oids[_FOLDER] = start
-    commits = (
-        {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))}
-        if oids
-        else {}
-    )
+    if not oids:
+        return {}
+    commits = {commit.oid: commit for commit in git.commits("--no-walk", *set(oids.values()))}
     return {entries[entry]: commits[oid] for entry, oid in oids.items()}
 
 
@@ -73,17 +71,19 @@ class _Walk:
         self._queue: list[tuple[int, str]] = []
         self._pending: dict[str, list[bytes]] = {}
         self._load = lru_cache(16)(self._read)
-        self.tree = self._load(start)[2]
+        _, _, self.tree = self._load(start)
 
     def run(self, entries: list[bytes], ends_at: float) -> dict[bytes, str]:
         found: dict[bytes, str] = {}
         self._move(entries, self._start)
         while self._queue and time.monotonic() < ends_at:
             _, oid = heapq.heappop(self._queue)
-            found |= dict.fromkeys(self._changed_by(oid, self._pending.pop(oid)), oid)
-        _progress[*self._key, self._start] = found | {
-            entry: oid for oid, left in self._pending.items() for entry in left
-        }
+            candidates = self._pending.pop(oid)
+            changed = self._changed_by(oid, candidates)
+            found |= dict.fromkeys(changed, oid)
+
+        reached = {entry: oid for oid, left in self._pending.items() for entry in left}
+        _progress[*self._key, self._start] = found | reached
         return found
 
     def _changed_by(self, oid: str, entries: list[bytes]) -> list[bytes]:
@@ -95,14 +95,14 @@ class _Walk:
                 if known.get(entry, oid) != oid:
                     self._move([entry], known[entry])
             entries = [entry for entry in entries if known.get(entry, oid) == oid]
+
         for parent in parents:
             if not entries:
                 break
-            older = self._load(parent)[2]
+            _, _, older = self._load(parent)
             changed = set() if older == tree else _absent_from(older, entries, ObjectFormat.of(oid))
-            self._move(
-                [entry for entry in entries if entry not in changed] if changed else entries, parent
-            )
+            unchanged = [entry for entry in entries if entry not in changed] if changed else entries
+            self._move(unchanged, parent)
             entries = list(changed)
         return entries
 
@@ -111,7 +111,8 @@ class _Walk:
             self._pending[oid] += entries
         elif entries:
             self._pending[oid] = entries
-            heapq.heappush(self._queue, (-self._load(oid)[0], oid))
+            committed_at, _, _ = self._load(oid)
+            heapq.heappush(self._queue, (-committed_at, oid))
 
     def _read(self, oid: str) -> tuple[int, list[str], bytes]:
         """Returns the commit's time, its parents, and the folder's tree in that commit."""
@@ -120,11 +121,8 @@ class _Walk:
             raise Unreadable(f"missing object {oid}")
         committed = _TIME.search(commit)
         parents = _PARENT.findall(commit.partition(b"\nauthor ")[0])
-        return (
-            int(committed[1]) if committed else 0,
-            [parent.decode() for parent in parents],
-            tree or b"",
-        )
+        committed_at = int(committed[1]) if committed else 0
+        return committed_at, [parent.decode() for parent in parents], tree or b""
 
 
 def _name(entry: bytes) -> str:

@@ -1,7 +1,6 @@
 """The page that lists branches and tags, newest first."""
 
 import re
-from itertools import takewhile
 from typing import NamedTuple
 
 from node.workers.charsets import decode, text_of
@@ -47,26 +46,29 @@ class Ref(NamedTuple):
 def show(git: Git, job: PageJob) -> PageResult:
     """``job.rev`` is the full name of the default branch. ``job.query`` filters the names."""
     git.advise("for-each-ref", "--sort=-creatordate")
-    branches, tags = (
-        _newest(git, job.page, _named(prefix, job.query)) for prefix in ("refs/heads", "refs/tags")
-    )
+    branches = _newest(git, job.page, _named("refs/heads", job.query))
+    tags = _newest(git, job.page, _named("refs/tags", job.query))
     more = max(len(branches), len(tags)) > SHOWN
     shown = sorted(branches[:SHOWN], key=lambda ref: ref.name != job.rev)
-    names = link_names(git, [ref.name for ref in (*shown, *tags)] + ([job.rev] if job.oid else []))
-    return PageResult(
-        "Branches and tags",
-        render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more),
-    )
+
+    linked = [ref.name for ref in (*shown, *tags)]
+    if job.oid:
+        linked.append(job.rev)
+    names = link_names(git, linked)
+    html = render("refs.html", job, branches=shown, tags=tags[:SHOWN], names=names, more=more)
+    return PageResult("Branches and tags", html)
 
 
 def link_names(git: Git, refs: list[str]) -> dict[str, str]:
     """Returns an unambiguous name for each ref."""
-    rivals = [
-        rival
-        for ref in refs
-        for rival in takewhile(ref.__ne__, candidates(short_name(ref)))
-        if rival.startswith("refs/")
-    ]
+    rivals = []
+    for ref in refs:
+        for candidate in candidates(short_name(ref)):
+            if candidate == ref:
+                break
+            if candidate.startswith("refs/"):
+                rivals.append(candidate)
+
     listed = git.output("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
     existing = {*refs, *text_of(listed).split("\n")}
     return {ref: link_name(ref, existing) for ref in refs}
@@ -86,6 +88,7 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         output = git.output(*words, "--sort=-creatordate", *named)
     except TooMuch:  # sort by name if a ref has a date that git cannot sort
         output = git.output(*words, *named)
+
     fields = output.split(b"\0")
     width = len(_FIELDS)
     rows = (
@@ -96,13 +99,15 @@ def _newest(git: Git, page: int, named: tuple[str, ...]) -> list[Ref]:
         Ref(name.lstrip("\n"), seconds(at), author[:200], subject[:400], kind, oid)
         for name, at, author, subject, kind, oid in rows
     ]
+
     unparsed = [ref for ref in refs if not ref.author and (ref.is_commit or ref.is_annotated)]
     if not unparsed:
         return refs
+    parsed = {}
     with git.reader() as reader:
-        parsed = {
-            ref: _with_author(ref, decode(reader.contents(ref.oid)[0] or b"")) for ref in unparsed
-        }
+        for ref in unparsed:
+            (content,) = reader.contents(ref.oid)
+            parsed[ref] = _with_author(ref, decode(content or b""))
     return [parsed.get(ref, ref) for ref in refs]
 
 

@@ -59,7 +59,8 @@ class Builder:
         made.message = asked.message.encode()
         if signature:
             made.gpgsig = signature.encode()
-        return Parsed.of(self.add(made), made.as_raw_string())
+        oid = self.add(made)
+        return Parsed.of(oid, made.as_raw_string())
 
     def identity(self, person: Person | None) -> tuple[bytes, int, int]:
         """Returns three values: ``NAME <EMAIL>``, the Unix time, and the UTC offset in seconds."""
@@ -68,11 +69,8 @@ class Builder:
         seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
         if not 0 <= seconds < 2**32:
             raise Refused("A date must be between 1970 and 2105.")
-        return (
-            f"{person.name} <{person.email}>".encode(),
-            seconds,
-            int((date.utcoffset() or timedelta()).total_seconds()),
-        )
+        offset = date.utcoffset() or timedelta()
+        return f"{person.name} <{person.email}>".encode(), seconds, int(offset.total_seconds())
 
     def pack(self) -> bytes:
         pack = BytesIO()
@@ -108,11 +106,9 @@ class TreeEditor:
             raise Refused(f"Invalid object ID {oid}: this repository uses {self._format.value}.")
         folder, name = self._parent(path)
         if name in folder.tree and S_ISDIR(folder.tree[name][0]) != S_ISDIR(mode):
-            raise Refused(
-                f"{path} is a file, not a folder."
-                if S_ISDIR(mode)
-                else f"{path} is a folder, not a file."
-            )
+            if S_ISDIR(mode):
+                raise Refused(f"{path} is a file, not a folder.")
+            raise Refused(f"{path} is a folder, not a file.")
         folder.opened.pop(name, None)
         folder.tree[name] = mode, object_id(oid)
 
@@ -169,8 +165,6 @@ def _names(path: str) -> list[bytes]:
         raise Refused(f"A path must not contain a control character: {path!r}.")
     for name in names:
         if name.lower() in (b"", b".", b"..", b".git"):
-            raise Refused(
-                f"A path must not contain {repr(name.decode()) if name else 'an empty name'}: "
-                f"{path!r}."
-            )
+            shown = repr(name.decode()) if name else "an empty name"
+            raise Refused(f"A path must not contain {shown}: {path!r}.")
     return names

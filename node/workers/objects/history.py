@@ -23,11 +23,8 @@ _counts = BoundedDict[tuple[object, ...], int | None](256)
 def navigate(git: Git, call: Call) -> CallResult:
     """Applies the suffix in ``call.path``, such as ``~2``, to a revision.
     The node has checked the suffix."""
-    found = (
-        git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode())
-        .decode()
-        .split()
-    )
+    output = git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode())
+    found = output.decode().split()
     return CallResult(oid=found[0] if len(found) == 3 else "")
 
 
@@ -35,18 +32,20 @@ def log(git: Git, call: Call) -> CallResult:
     tip = git.commit_id(call.oid, call.rev)
     if call.path and not is_plain(call.path):
         return result_of([])
-    words = (*call.filters, tip, "--", *filter(None, [call.path]))
+
+    words = [*call.filters, tip, "--"]
+    if call.path:
+        words.append(call.path)
     skipped = (call.page - 1) * call.per_page
-    oids = (
-        git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
-        .decode()
-        .split()
-    )
+    listing = git.output("rev-list", f"--skip={skipped}", f"-n{call.per_page + 1}", *words)
+    oids = listing.decode().split()
     commits = [shapes.commit(call, each) for each in parse(git, oids[: call.per_page])]
     if len(oids) <= call.per_page:
         return result_of(commits, total=skipped + len(oids))
+
     for_s = ONLY_COUNT_S if call.per_page == 1 else COUNT_S
-    if (key := (for_s, *words)) not in _counts:
+    key = (for_s, *words)
+    if key not in _counts:
         output, complete = git.limited_output("rev-list", "--count", *words, for_s=for_s)
         _counts[key] = int(output) if complete else None
     return result_of(commits, total=_counts[key])
@@ -70,9 +69,8 @@ def commit(git: Git, call: Call) -> CallResult:
     parent = found.one("parent") or git.object_format.empty_tree
     if call.media == "diff":
         return result_of(git.output(*_DIFF, "-p", parent, oid))
-    files, shown = _diff(
-        git, call, parent, oid, slice((call.page - 1) * call.per_page, call.page * call.per_page)
-    )
+
+    files, shown = _diff(git, call, parent, oid, _page_of(call))
     added = sum(file.added for file in files)
     removed = sum(file.removed for file in files)
     stats = {"additions": added, "deletions": removed, "total": added + removed}
@@ -91,16 +89,14 @@ def compare(git: Git, call: Call) -> CallResult:
         return result_of(git.output(*_DIFF, "-p", fork, head))
     if call.media == "patch":
         return _patches(git, base, head)
+
     behind = int(git.output("rev-list", "--count", base, f"^{head}"))
     ahead = git.output("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
-    page = (
-        ahead[(call.page - 1) * call.per_page : call.page * call.per_page]
-        if call.page
-        else ahead[-call.per_page :]
-    )
+    page = ahead[_page_of(call)] if call.page else ahead[-call.per_page :]
     base_commit, fork_commit, *commits = (
         shapes.commit(call, each) for each in parse(git, [base, fork, *page])
     )
+
     path = f"compare/{escaped(call.base)}...{escaped(call.rev)}"
     shown = {
         "url": f"{call.api_url}/{path}",
@@ -118,6 +114,10 @@ def compare(git: Git, call: Call) -> CallResult:
         "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page <= 1 else [],
     }
     return result_of(shown, total=len(ahead))
+
+
+def _page_of(call: Call) -> slice:
+    return slice((call.page - 1) * call.per_page, call.page * call.per_page)
 
 
 def _comparison_status(ahead_by: int, behind_by: int) -> str:
@@ -145,20 +145,23 @@ def _diff(
         # The last patch is cut off, so it is dropped.
         output = output.rpartition(b"\ndiff --git ")[0]
     patches = dict(patches_of(output.decode(errors="replace")))
-    return files, [
-        _file(call, old, new, file, patches.get((file.old_oid, file.oid))) for file in files[page]
-    ]
+
+    shown = []
+    for file in files[page]:
+        patch = patches.get((file.old_oid, file.oid))
+        shown.append(_file(call, old, new, file, patch))
+    return files, shown
 
 
 def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) -> Json:
     removed = file.mode == NO_MODE
     renamed = file.path != file.old_path
-    entry = (
-        Entry(file.old_mode, file.old_oid, 0, file.path)
-        if removed
-        else Entry(file.mode, file.oid, 0, file.path)
-    )
+    if removed:
+        entry = Entry(file.old_mode, file.old_oid, 0, file.path)
+    else:
+        entry = Entry(file.mode, file.oid, 0, file.path)
     links = shapes.entry_links(call, old if removed else new, entry)
+
     if removed:
         status = "removed"
     elif file.old_mode == NO_MODE:
@@ -168,7 +171,7 @@ def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) 
     else:
         status = "modified"
 
-    return {
+    shown: Json = {
         "sha": entry.oid,
         "filename": valid(file.path),
         "status": status,
@@ -178,6 +181,9 @@ def _file(call: Call, old: str, new: str, file: ChangedFile, patch: str | None) 
         "blob_url": links["html_url"],
         "raw_url": links["download_url"],
         "contents_url": links["url"],
-        **({"patch": patch} if patch else {}),
-        **({"previous_filename": valid(file.old_path)} if renamed else {}),
     }
+    if patch:
+        shown["patch"] = patch
+    if renamed:
+        shown["previous_filename"] = valid(file.old_path)
+    return shown

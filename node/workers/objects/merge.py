@@ -27,19 +27,17 @@ def merge(git: Git, call: Call) -> CallResult:
         return CallResult(status=204, oid=base)
     if not fork:
         raise Refused(f"No common ancestor between {call.base} and {call.rev}.", "conflict")
+
     if fork == base:
         tree = parse(git, [head])[0].one("tree")
         check_changes(git, base, tree)
     else:
         tree = _merged(git, call, builder, base, head)
-    made = builder.commit(
-        tree,
-        [base, head],
-        Authored(message=asked.commit_message or f"Merge {asked.head} into {asked.base}"),
-    )
-    return shapes.result_of(
-        shapes.commit(call, made), status=201, oid=made.oid, pack=builder.pack()
-    )
+
+    message = asked.commit_message or f"Merge {asked.head} into {asked.base}"
+    made = builder.commit(tree, [base, head], Authored(message=message))
+    shown = shapes.commit(call, made)
+    return shapes.result_of(shown, status=201, oid=made.oid, pack=builder.pack())
 
 
 def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str:
@@ -55,13 +53,12 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
                     "Merging diverged branches needs git 2.38 or newer on the server."
                 ) from error
             raise
+
         tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
-        # The list may be empty, because git names no file for some folder rename conflicts.
         if git.exit_code:
-            raise Refused(
-                f"Merge conflict: {', '.join(conflicts[:CONFLICTS_SHOWN])}".removesuffix(": "),
-                "conflict",
-            )
+            # The list may be empty, because git names no file for some folder rename conflicts.
+            paths = ", ".join(conflicts[:CONFLICTS_SHOWN])
+            raise Refused(f"Merge conflict: {paths}".removesuffix(": "), "conflict")
         check_changes(git, base, tree)
         for path in Path(folder).glob("??/*"):
             builder.add(ShaFile.from_path(str(path), object_format=builder.dulwich_format))

@@ -16,18 +16,18 @@ CONTENT_BYTES_MAX = 1024**2
 BLOB_BYTES_MAX = 6 * 1024**2
 FOLDER_ENTRIES_MAX = 1000
 LISTING_BYTES_MAX = 12 * 1024**2
-"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path for each
-entry."""
+"""The limit on the output of ``git ls-tree``, which prints 62 bytes plus the path per entry."""
 
 
 def contents(git: Git, call: Call) -> CallResult:
     _, entry = git.locate(call)
     if not entry.is_folder:
         return _file(git, call, follow_symlinks(git, call.oid, entry) or entry)
+
     children = _children(git, call)[:FOLDER_ENTRIES_MAX]
     urls = _submodule_urls(git, call) if any(each.mode == SUBMODULE for each in children) else {}
     listed = [shapes.content(call, call.rev, each, urls.get(each.path, "")) for each in children]
-    # As GitHub documents.
+    # A folder's listing shows a submodule as a file, as GitHub documents.
     listed = [each | {"type": "file"} if each["type"] == "submodule" else each for each in listed]
     if call.media == "object":
         return result_of(shapes.content(call, call.rev, entry) | {"entries": listed})
@@ -35,7 +35,7 @@ def contents(git: Git, call: Call) -> CallResult:
 
 
 def readme(git: Git, call: Call) -> CallResult:
-    located = git.locate(call)[1]
+    _, located = git.locate(call)
     entry = find_readme(git, call.oid, _children(git, call)) if located.is_folder else None
     if not entry:
         raise Absent("There is no README.")
@@ -51,10 +51,8 @@ def blob(git: Git, call: Call) -> CallResult:
             f"The blob is larger than {BLOB_BYTES_MAX} bytes. Request it with Accept: "
             "application/vnd.github.raw."
         )
-    return result_of(
-        {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size}
-        | _base64(git, entry)
-    )
+    shown = {**shapes.pointer(call, "blob", entry.oid), "node_id": entry.oid, "size": entry.size}
+    return result_of(shown | _base64(git, entry))
 
 
 def tree(git: Git, call: Call) -> CallResult:
@@ -62,14 +60,9 @@ def tree(git: Git, call: Call) -> CallResult:
     if not top.is_folder:
         raise Refused(f"{call.rev} is not a tree or a commit.")
     oid = git.output("rev-parse", f"{top.oid}^{{tree}}").decode().strip()
-    output, complete = git.limited_output(
-        "ls-tree",
-        "-z",
-        "-l",
-        *(("-r", "-t") if call.recursive else ()),
-        oid,
-        bytes_max=LISTING_BYTES_MAX,
-    )
+    recursion = ("-r", "-t") if call.recursive else ()
+    words = ("ls-tree", "-z", "-l", *recursion, oid)
+    output, complete = git.limited_output(*words, bytes_max=LISTING_BYTES_MAX)
     if not complete and len(output) < LISTING_BYTES_MAX:
         raise TooMuch
     entries = [_tree_entry(call, entry) for entry in entries_of(output)]
@@ -79,11 +72,13 @@ def tree(git: Git, call: Call) -> CallResult:
 
 
 def git_commit(git: Git, call: Call) -> CallResult:
-    return result_of(shapes.git_commit(call, *parse(git, [git.commit_id(call.oid, call.rev)])))
+    (parsed,) = parse(git, [git.commit_id(call.oid, call.rev)])
+    return result_of(shapes.git_commit(call, parsed))
 
 
 def tag(git: Git, call: Call) -> CallResult:
-    return result_of(shapes.tag(call, *parse(git, [_typed(git, call, "tag")])))
+    (parsed,) = parse(git, [_typed(git, call, "tag")])
+    return result_of(shapes.tag(call, parsed))
 
 
 def refs(git: Git, call: Call) -> CallResult:
@@ -123,14 +118,9 @@ def _typed(git: Git, call: Call, kind: str) -> str:
 
 
 def _children(git: Git, call: Call) -> list[Entry]:
-    output, complete = git.limited_output(
-        "ls-tree",
-        "-z",
-        "-l",
-        call.oid,
-        *(("--", f"{call.path}/") if call.path else ()),
-        bytes_max=1024**2,
-    )
+    pathspec = ("--", f"{call.path}/") if call.path else ()
+    words = ("ls-tree", "-z", "-l", call.oid, *pathspec)
+    output, complete = git.limited_output(*words, bytes_max=1024**2)
     entries = entries_of(output)
     if not complete and len(entries) < FOLDER_ENTRIES_MAX:
         raise TooMuch
@@ -152,14 +142,9 @@ def _file(git: Git, call: Call, entry: Entry) -> CallResult:
         return _raw(git, entry)
     if entry.mode == LINK:
         return result_of(shown | {"target": git.blob(entry.oid, 4096).decode(errors="replace")})
-    return result_of(
-        shown
-        | (
-            _base64(git, entry)
-            if entry.size <= CONTENT_BYTES_MAX
-            else {"content": "", "encoding": "none"}
-        )
-    )
+    if entry.size > CONTENT_BYTES_MAX:
+        return result_of(shown | {"content": "", "encoding": "none"})
+    return result_of(shown | _base64(git, entry))
 
 
 def _raw(git: Git, entry: Entry) -> CallResult:
@@ -168,18 +153,16 @@ def _raw(git: Git, entry: Entry) -> CallResult:
     content = git.blob(entry.oid, CONTENT_BYTES_MAX)
     charset = ""
     with suppress(UnicodeDecodeError):
-        if "\0" not in getincrementaldecoder("utf-8")().decode(
-            content, final=len(content) == entry.size
-        ):
+        decoder = getincrementaldecoder("utf-8")()
+        text = decoder.decode(content, final=len(content) == entry.size)
+        if "\0" not in text:
             charset = "utf-8"
     return CallResult(oid=entry.oid, raw=True, size_bytes=entry.size, charset=charset)
 
 
 def _base64(git: Git, entry: Entry) -> Json:
-    return {
-        "content": encodebytes(git.output("cat-file", "blob", entry.oid)).decode(),
-        "encoding": "base64",
-    }
+    content = git.output("cat-file", "blob", entry.oid)
+    return {"content": encodebytes(content).decode(), "encoding": "base64"}
 
 
 def _tree_entry(call: Call, entry: Entry) -> Json:

@@ -52,7 +52,8 @@ def delete_file(git: Git, call: Call) -> CallResult:
 def commit_files(git: Git, call: Call) -> CallResult:
     builder = Builder(git, call.login)
     parent = git.commit_id(call.base_oid, call.base) if call.base else call.oid
-    return _native(_commit_files(git, call, builder, parent), builder.pack())
+    made = _commit_files(git, call, builder, parent)
+    return _native(made, builder.pack())
 
 
 def repeat_commit(git: Git, call: Call) -> CallResult:
@@ -86,6 +87,7 @@ def create_tree(git: Git, call: Call) -> CallResult:
         if isinstance(entry.sha, str)
     ]
     _require(git, [(oid, kind) for oid, kind in named if kind != "commit"])
+
     with git.reader() as reader:
         editor = TreeEditor(git, reader, call.oid)
         for entry in entries:
@@ -106,14 +108,19 @@ def create_tree(git: Git, call: Call) -> CallResult:
                     f"Invalid entry {entry.path}: specify either a sha or, for a file or symlink, "
                     "the content."
                 )
-    return CallResult(oid=editor.write(builder), pack=builder.pack())
+
+    oid = editor.write(builder)
+    return CallResult(oid=oid, pack=builder.pack())
 
 
 def create_commit(git: Git, call: Call) -> CallResult:
     asked = decoded(call.body, calls.NewCommit)
     builder = Builder(git, call.login)
-    _require(git, [(asked.tree, "tree"), *((parent, "commit") for parent in asked.parents)])
-    check_changes(git, next(iter(asked.parents), ""), asked.tree)
+    parents = [(parent, "commit") for parent in asked.parents]
+    _require(git, [(asked.tree, "tree"), *parents])
+    first_parent = asked.parents[0] if asked.parents else ""
+    check_changes(git, first_parent, asked.tree)
+
     asked.author = asked.author or builder.caller
     made = builder.commit(asked.tree, asked.parents, asked, asked.signature)
     return result_of(shapes.git_commit(call, made), oid=made.oid, pack=builder.pack())
@@ -132,10 +139,8 @@ def create_tag(git: Git, call: Call) -> CallResult:
 
     made.name = asked.tag.encode()
     made.message = asked.message.encode()
-    made.object = (
-        {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type],
-        object_id(asked.object),
-    )
+    target_class = {"commit": Commit, "tree": Tree, "blob": Blob, "tag": Tag}[asked.type]
+    made.object = (target_class, object_id(asked.object))
     made.tagger, made.tag_time, made.tag_timezone = builder.identity(asked.tagger)
     oid = builder.add(made)
     shown = shapes.tag(call, Parsed.of(oid, made.as_raw_string()))
@@ -150,21 +155,21 @@ def set_ref(git: Git, call: Call) -> CallResult:
     types = types_of(git, [oid, old])
     if oid not in types:
         raise Refused("Object does not exist")
-    if old not in ("", oid) and not (
-        types.get(old) == types[oid] == "commit" and merge_base(git, old, oid) == old
-    ):
-        raise Refused("Update is not a fast forward")
+    if old not in ("", oid):
+        both_are_commits = types.get(old) == types[oid] == "commit"
+        if not both_are_commits or merge_base(git, old, oid) != old:
+            raise Refused("Update is not a fast forward")
     return result_of(shapes.ref(call, name, types[oid], oid), oid=oid)
 
 
 def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed:
     asked = decoded(call.body, calls.CommitFiles)
     calls.check_unique_fields(call.body)
-    for path, count in Counter(
-        file.path for file in asked.files if file.content is not None
-    ).items():
+    written = Counter(file.path for file in asked.files if file.content is not None)
+    for path, count in written.items():
         if count > 1:
             raise Refused(f"The request sets the content of {path} more than once.")
+
     with git.reader() as reader:
         editor = TreeEditor(git, reader, parent)
         for file in asked.files:
@@ -175,12 +180,14 @@ def _commit_files(git: Git, call: Call, builder: Builder, parent: str) -> Parsed
                 content = _bytes(file.content, file.encoding, file.path)
                 check_content(git, file.path, mode, content)
                 editor.put(file.path, mode, builder.blob(content))
+
     authored = calls.Authored(
         message=asked.message.removesuffix("\n") + "\n",
         author=asked.author,
         committer=asked.committer,
     )
-    return builder.commit(editor.write(builder), [parent] if parent else [], authored)
+    tree = editor.write(builder)
+    return builder.commit(tree, [parent] if parent else [], authored)
 
 
 def _native(made: Parsed, pack: bytes) -> CallResult:
@@ -197,7 +204,8 @@ def _file_commit(
     status: int,
 ) -> CallResult:
     asked.committer = asked.committer or builder.caller
-    made = builder.commit(editor.write(builder), [call.oid] if call.oid else [], asked)
+    tree = editor.write(builder)
+    made = builder.commit(tree, [call.oid] if call.oid else [], asked)
     shown = {"content": content, "commit": shapes.git_commit(call, made)}
     return result_of(shown, status=status, oid=made.oid, pack=builder.pack())
 
