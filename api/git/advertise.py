@@ -59,11 +59,9 @@ async def prepared(
 ) -> Iterator[bytes]:
     """Calls ``advertise`` to list and sort the refs.
     The call runs in a thread if the refs must be read from disk (N7)."""
-    return (
-        advertise(register)
-        if register.refs.resident is register.refs
-        else await asyncio.to_thread(advertise, register)
-    )
+    if register.refs.resident is register.refs:
+        return advertise(register)
+    return await asyncio.to_thread(advertise, register)
 
 
 def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
@@ -83,11 +81,10 @@ def upload_pack_v0(register: Register, before: bytes = b"") -> Iterator[bytes]:
 def upload_pack_v2(register: Register, *, bundles: bool = False) -> bytes:
     """Advertises the capabilities of protocol v2. The client requests the refs separately, with
     ``ls-refs``."""
-    lines = b"".join(
-        pkt(line + b"\n")
-        for line in (b"version 2", AGENT, *UPLOAD_PACK_V2, _capability(register.object_format))
-    )
-    return lines + (pkt(b"bundle-uri\n") if bundles else b"") + FLUSH_PKT
+    lines = [b"version 2", AGENT, *UPLOAD_PACK_V2, _capability(register.object_format)]
+    if bundles:
+        lines.append(b"bundle-uri")
+    return b"".join(pkt(line + b"\n") for line in lines) + FLUSH_PKT
 
 
 def receive_pack(
@@ -106,6 +103,7 @@ def receive_pack(
         kept = dict.fromkeys(name for name in names[part] if is_kept_ref(name, refs[name].oid))
         first += [f"{refs[name].oid} .have" for name in kept]
         names[part] = [name for name in names[part] if name not in kept]
+
     offered = b" ".join((RECEIVE_PACK, _capability(register.object_format), AGENT))
     if not (first or names):
         placeholder = ".have" if _OLD_GIT.match(user_agent) else "capabilities^{}"
@@ -133,15 +131,12 @@ def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
     """Answers the v2 command ``ls-refs``."""
     head = register.refs.get(register.head)
     first = []
-    if (head or (asked.unborn and asked.symrefs)) and asked.wanted([RefName("HEAD")]):
+    can_show_head = head or (asked.unborn and asked.symrefs)
+    if can_show_head and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
         first.append(f"{head.oid if head else 'unborn'} HEAD{target}")
-    return _pieces(
-        first,
-        register,
-        asked.wanted(visible(register.refs)),
-        _peeled_beside if asked.peel else _plain,
-    )
+    names = asked.wanted(visible(register.refs))
+    return _pieces(first, register, names, _peeled_beside if asked.peel else _plain)
 
 
 def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
@@ -149,12 +144,14 @@ def _plain(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
 
 
 def _peeled_beside(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
-    return [
-        f"{ref.oid} {name} peeled:{ref.peeled}"
-        if (ref := refs[name]).peeled
-        else f"{ref.oid} {name}"
-        for name in names
-    ]
+    lines = []
+    for name in names:
+        ref = refs[name]
+        if ref.peeled:
+            lines.append(f"{ref.oid} {name} peeled:{ref.peeled}")
+        else:
+            lines.append(f"{ref.oid} {name}")
+    return lines
 
 
 def _peeled_below(refs: Mapping[RefName, Ref], names: Sequence[RefName]) -> list[str]:
@@ -177,9 +174,10 @@ def _pieces(
 ) -> Iterator[bytes]:
     """Yields the advertisement. Its first line carries the capabilities.
     An empty advertisement is just a flush packet."""
-    page = PIECE_BYTES // (
-        _FRAMING_BYTES + register.object_format.oid_digits + max(map(len, names), default=0)
-    )
+    longest_name = max(map(len, names), default=0)
+    line_bytes = _FRAMING_BYTES + register.object_format.oid_digits + longest_name
+    page = PIECE_BYTES // line_bytes
+
     lines = first + lines_of(register.refs, names[:page])
     if lines and offered:
         lines[0] += f"\0{offered.decode()}"

@@ -77,11 +77,13 @@ class RequestBody:
         too_large = f"{what} is larger than {bytes_max} bytes" + (f"; {advice}" if advice else "")
         if not self._encoding and self._declared.isdigit() and int(self._declared) > bytes_max:
             raise BodyTooLarge(too_large)
+
         inflate = self._inflater()
         total = 0
         while not self.ended:
             piece = await self._next()
-            for part in inflate.feed(piece) if inflate else (piece,):
+            parts = inflate.feed(piece) if inflate else (piece,)
+            for part in parts:
                 total += len(part)
                 if total > bytes_max:
                     raise BodyTooLarge(too_large)
@@ -100,8 +102,7 @@ class RequestBody:
         return bytes(body)
 
     async def skip(self, bytes_max: int, time_s: float) -> None:
-        """Discards the rest of the body, until it ends, a limit is reached, or the client
-        disconnects."""
+        """Discards the body until it ends, a limit is reached, or the client disconnects."""
         if self.ended:
             return
         skipped = 0
@@ -129,11 +130,13 @@ class RequestBody:
         if message["type"] != "http.request":
             self.ended = True
             raise ClientGone("the client hung up")
+
         self._waited_s += loop.time() - began
         body: bytes = message.get("body", b"")
         self._received += len(body)
         self.ended = not message.get("more_body", False)
-        if self._waited_s > patience_s + self._received / PACE_BYTES_S and not self.ended:
+        allowed_s = patience_s + self._received / PACE_BYTES_S
+        if self._waited_s > allowed_s and not self.ended:
             raise BodyTimeout(
                 f"the request body is arriving at less than {PACE_BYTES_S} bytes a second"
             )
@@ -166,10 +169,8 @@ class _Inflater:
             except zlib.error as error:
                 raise BodyMalformed(f"the compressed request body is damaged ({error})") from None
             self._output_bytes += len(part)
-            if (
-                self._output_bytes > RATIO_FREE_BYTES
-                and self._output_bytes > self._ratio_max * self._input_bytes
-            ):
+            allowed_bytes = max(RATIO_FREE_BYTES, self._ratio_max * self._input_bytes)
+            if self._output_bytes > allowed_bytes:
                 raise BodyTooLarge(
                     f"the request body decompresses to more than {self._ratio_max} times its size"
                 )

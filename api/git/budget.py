@@ -92,7 +92,8 @@ class Budget:
         copy = self._copies[key]
         copy.users -= 1
         if not copy.users:
-            self.release(len(self._copies.pop(key).body))
+            del self._copies[key]
+            self.release(len(copy.body))
 
 
 class Share:

@@ -56,11 +56,8 @@ async def bundle_list(
         with suppress(NodeError):
             bundle = await service.bundles.for_clone(register.repository)
             if bundle:
-                base_url = (
-                    config.bundle_url
-                    if config.bundle_url and await _is_public(service, name)
-                    else base_url
-                )
+                if config.bundle_url and await _is_public(service, name):
+                    base_url = config.bundle_url
                 file = f"{service.bundles.keeper_tag(register.repository)}-{bundle.sha256}.bundle"
                 lines.append(f"bundle.all.uri={base_url}/{name}.git/bundles/{file}")
     return pkt_lines(lines) + FLUSH_PKT
@@ -72,25 +69,27 @@ async def send_bundle(
     bundle = await service.bundles.find(register.repository, sha256)
     if bundle is None:
         raise git_problem("bundle-absent")
+
     # Omit the version and consistency headers, which a cache would store.
     exchange.position = exchange.consistency = None
     etag = f'"{sha256}"'
-    headers = [_SHARED if await _is_public(service, name) else _PRIVATE, (b"etag", etag.encode())]
-    if names_etag(exchange.headers.get(b"if-none-match", b"").decode("latin-1"), etag):
+    caching = _SHARED if await _is_public(service, name) else _PRIVATE
+    headers = [caching, (b"etag", etag.encode())]
+
+    cached_etags = exchange.headers.get(b"if-none-match", b"").decode("latin-1")
+    if names_etag(cached_etags, etag):
         await exchange.start(HTTPStatus.NOT_MODIFIED, b"application/octet-stream", headers)
     else:
-        await _send_bytes(
-            exchange, bundle, part_of(exchange.headers, bundle.size_bytes, etag), headers
-        )
+        part = part_of(exchange.headers, bundle.size_bytes, etag)
+        await _send_bytes(exchange, bundle, part, headers)
     await exchange.end()
 
 
 async def _send_bytes(
     exchange: GitExchange, bundle: SpooledBundle, part: Part, headers: list[Header]
 ) -> None:
-    async with aclosing(
-        bundle.read(part.first, part.first if exchange.method == "HEAD" else part.end)
-    ) as pieces:
+    end = part.first if exchange.method == "HEAD" else part.end
+    async with aclosing(bundle.read(part.first, end)) as pieces:
         # Read before sending headers, so that a failure can still set the status.
         piece = await anext(pieces, b"")
         await exchange.start(
@@ -102,4 +101,5 @@ async def _send_bytes(
 
 
 async def _is_public(service: Service, name: RepositoryName) -> bool:
-    return (await service.access.decide(Credential(), Right.FETCH, name)).answer is Ruling.ALLOWED
+    decision = await service.access.decide(Credential(), Right.FETCH, name)
+    return decision.answer is Ruling.ALLOWED

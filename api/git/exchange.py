@@ -13,7 +13,7 @@ get RFC 9457. ``refusals.py`` covers later requests.
 """
 
 import asyncio
-from collections.abc import Coroutine, Sequence
+from collections.abc import Coroutine, Mapping, Sequence
 from http import HTTPStatus
 
 from starlette.types import Message, Receive, Scope, Send
@@ -58,9 +58,10 @@ class GitExchange:
         self.method: str = scope["method"]
         self.headers: dict[bytes, bytes] = {}
         for name, value in scope["headers"]:
-            self.headers[name] = (
-                self.headers[name] + b"," + value if name in self.headers else value
-            )
+            if name in self.headers:
+                self.headers[name] += b"," + value
+            else:
+                self.headers[name] = value
         self.body = RequestBody(receive, self.headers, config)
         self.position: Position | None = None
         """The repository's position, once it has been read. Every response includes it."""
@@ -110,10 +111,9 @@ class GitExchange:
     ) -> None:
         """Sends the status and headers. Without ``content-length``, the body is chunked."""
         sent = [(b"content-type", content_type), *headers]
-        freshness = position_headers(self.position) | (
-            consistency_headers(self.consistency) if self.consistency else {}
-        )
-        sent += [(name.lower().encode(), value.encode()) for name, value in freshness.items()]
+        sent += _encoded(position_headers(self.position))
+        if self.consistency:
+            sent += _encoded(consistency_headers(self.consistency))
         if not self.body.ended:
             sent.append((b"connection", b"close"))
         self.started = True
@@ -165,11 +165,10 @@ class GitExchange:
         self.log_entry.refuse(problem)
         request_id = self.log_entry.request_id
         headers = [*NO_CACHE, (b"x-request-id", request_id.encode())]
-        headers += (
-            (name.lower().encode(), value.encode()) for name, value in problem.headers.items()
-        )
+        headers += _encoded(problem.headers)
         if kind.retry_after_s is not None:
             headers.append((b"retry-after", b"%d" % kind.retry_after_s))
+
         said = printable_lines(problem.detail or kind.advice)
         if in_band:
             await self.answer(HTTPStatus.OK, *in_band, headers)
@@ -190,6 +189,10 @@ class GitExchange:
             raise ClientStalled(
                 f"the client read nothing for {self.config.body_timeout_s:g} s"
             ) from None
+
+
+def _encoded(headers: Mapping[str, str]) -> list[Header]:
+    return [(name.lower().encode(), value.encode()) for name, value in headers.items()]
 
 
 def take_txn(scope: Scope) -> TxnId | None:

@@ -19,9 +19,11 @@ from node.service.read.shared_answer import Waiting
 
 RESULT = b"application/x-git-upload-pack-result"
 ERROR_BYTES_MAX = 1000
-ONCE, OVERWRITTEN = b"\n\n", b"\r"
-"""Line endings for messages.
-``ONCE`` has two newlines, because git before 2.44 strips one and prints only complete lines."""
+ONCE = b"\n\n"
+"""Ends a message that stays on the screen.
+It has two newlines, because git before 2.44 strips one and prints only complete lines."""
+OVERWRITTEN = b"\r"
+"""Ends a message that the next one replaces."""
 
 _ERR = b"ERR "
 
@@ -51,13 +53,14 @@ class FetchAnswer:
             self.waited = True
             self._left_out = opening
             await self._exchange.start(HTTPStatus.OK, RESULT)
-        end = ONCE if self._request.quiet else OVERWRITTEN
-        words = (
-            b""
-            if self._request.quiet and again
-            else b"waiting for a turn, %d before you%b" % (waiting.before, end)
-        )
-        await self._exchange.write((b"" if again else opening) + pkt(b"\x02" + words))
+
+        if self._request.quiet and again:
+            words = b""
+        else:
+            end = ONCE if self._request.quiet else OVERWRITTEN
+            words = b"waiting for a turn, %d before you%b" % (waiting.before, end)
+        packet = pkt(b"\x02" + words)
+        await self._exchange.write(packet if again else opening + packet)
 
     async def write(self, piece: bytes | Stored) -> None:
         """Sends part of git's output. The first part must be ``bytes``."""
@@ -65,18 +68,18 @@ class FetchAnswer:
             await self._exchange.start(HTTPStatus.OK, RESULT)
         if not self.begun and self._left_out:
             assert isinstance(piece, bytes), "an answer begins with bytes"
-            # git reported an error before the side-bands began.
             if not piece.startswith(self._left_out):
-                await self.refuse(piece[4:].removeprefix(_ERR).decode("utf-8", "replace").strip())
+                # git reported an error before the side-bands began.
+                error = piece[4:].removeprefix(_ERR)
+                await self.refuse(error.decode("utf-8", "replace").strip())
                 return
             piece = piece.removeprefix(self._left_out)
         self.begun = True
+
         if self._notice.pending and not (isinstance(piece, Stored) and piece.file.closed):
-            piece = self._notice.feed(
-                piece
-                if isinstance(piece, bytes)
-                else os.pread(piece.file.fileno(), piece.size, piece.at)
-            )
+            if not isinstance(piece, bytes):
+                piece = os.pread(piece.file.fileno(), piece.size, piece.at)
+            piece = self._notice.feed(piece)
         if piece:
             await self._exchange.write(piece)
 
@@ -84,9 +87,8 @@ class FetchAnswer:
         """Sends an error to a queued client, in the error side-band.
         Git prints the error and exits."""
         self.begun = True
-        await self._exchange.write(
-            pkt(b"\x03" + printable_lines(said).encode()[:ERROR_BYTES_MAX] + b"\n") + FLUSH_PKT
-        )
+        error = printable_lines(said).encode()[:ERROR_BYTES_MAX]
+        await self._exchange.write(pkt(b"\x03" + error + b"\n") + FLUSH_PKT)
 
     async def end(self) -> None:
         if not self._exchange.started:

@@ -89,9 +89,9 @@ class LsRefs:
         for prefix in self.prefixes:
             at = bisect_left(names, prefix)
             if at < len(names) and names[at].startswith(prefix):
-                found += names[
-                    at : bisect_right(names, prefix, at, key=itemgetter(slice(len(prefix))))
-                ]
+                start_of_name = itemgetter(slice(len(prefix)))
+                end = bisect_right(names, prefix, at, key=start_of_name)
+                found += names[at:end]
         return found if self.prefixes else names
 
 
@@ -139,31 +139,34 @@ def _v0(first: bytes | Special, lines: Iterator[bytes | Special]) -> Objects:
     if not (isinstance(first, bytes) and first.startswith(b"want ")):
         raise BadFetchRequest("a fetch must begin with a want line")
     want, oid, *capabilities = first.split(b" ")
+    without_identity = [word for word in capabilities if not _WHO_ASKS.fullmatch(word)]
     asked = sha256()
+    _add(asked, b" ".join((want, oid, *without_identity)))
+
     words = set[bytes]()
     last = b""
-    _add(
-        asked,
-        b" ".join((want, oid, *(word for word in capabilities if not _WHO_ASKS.fullmatch(word)))),
-    )
     for line in lines:
         if isinstance(line, bytes):
-            if _MALFORMED.match(line) or (not line.startswith(_V0_WORDS) and line != b"done"):
+            is_known = line.startswith(_V0_WORDS) or line == b"done"
+            if not is_known or _MALFORMED.match(line):
                 raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
             last = line
             words.add(line.partition(b" ")[0])
         elif line is not Special.FLUSH:
             raise BadPktLine("a v0 fetch must not contain delimiter packets")
         _add(asked, line)
+
     plain = (
         last == b"done"
         and words <= {b"want", b"done", b"filter"}
         and b"side-band-64k" in capabilities
     )
-    opening = pkt(b"NAK\n") if plain else None
-    kind = _kind(words, complete=b"done" in words)
     return Objects(
-        asked.digest(), opening, b"no-progress" in capabilities, kind, _is_limited(words)
+        same=asked.digest(),
+        opening=pkt(b"NAK\n") if plain else None,
+        quiet=b"no-progress" in capabilities,
+        kind=_kind(words, complete=b"done" in words),
+        limited=_is_limited(words),
     )
 
 
@@ -179,14 +182,13 @@ def _v2(first: bytes | Special, lines: Iterator[bytes | Special]) -> BundleUri |
             arguments.append(line)
     if end is not Special.FLUSH or next(lines, None) is not None:
         raise BadFetchRequest("a command must end with exactly one flush packet")
+
     if command == b"bundle-uri":
         if arguments:
             raise BadFetchRequest(f"unexpected line: {arguments[0][:100]!r}")
         return BundleUri()
-    return replace(
-        _ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments),
-        object_format=object_format,
-    )
+    request = _ls_refs(arguments) if command == b"ls-refs" else _fetch(arguments)
+    return replace(request, object_format=object_format)
 
 
 def _fetch(arguments: list[bytes]) -> Objects:
@@ -200,17 +202,22 @@ def _fetch(arguments: list[bytes]) -> Objects:
             raise BadFetchRequest(f"unexpected line: {line[:100]!r}")
         _add(asked, line)
         words.add(line.partition(b" ")[0])
-    plain = (
-        b"want" in words and words <= _PACK_AT_ONCE and (b"done" in words or b"have" not in words)
-    )
-    opening = b"" if b"sideband-all" in words else pkt(b"packfile\n") if plain else None
     return Objects(
-        asked.digest(),
-        opening,
-        b"no-progress" in words,
-        _kind(words, complete=True),
-        _is_limited(words),
+        same=asked.digest(),
+        opening=_v2_opening(words),
+        quiet=b"no-progress" in words,
+        kind=_kind(words, complete=True),
+        limited=_is_limited(words),
     )
+
+
+def _v2_opening(words: set[bytes]) -> bytes | None:
+    if b"sideband-all" in words:
+        return b""
+    negotiates = b"have" in words and b"done" not in words
+    if b"want" in words and words <= _PACK_AT_ONCE and not negotiates:
+        return pkt(b"packfile\n")
+    return None
 
 
 def _kind(words: set[bytes], *, complete: bool) -> ReadKind:
@@ -226,8 +233,7 @@ def _is_limited(words: set[bytes]) -> bool:
 
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
-    """Hashes the line with its framing, so that two different lists of lines never produce the same
-    hash input."""
+    """Hashes the line with its framing, so that different lists of lines hash differently."""
     asked.update(framed(line))
 
 
@@ -264,13 +270,19 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
     flags = set()
     for argument in arguments:
         if argument.startswith(b"ref-prefix "):
-            prefixes.append(argument[11:].decode("utf-8", "surrogateescape"))
+            prefix = argument.removeprefix(b"ref-prefix ")
+            prefixes.append(prefix.decode("utf-8", "surrogateescape"))
         elif argument in (b"peel", b"symrefs", b"unborn"):
             flags.add(argument)
         else:
             raise BadFetchRequest(f"unexpected line: {argument[:100]!r}")
     wanted = _shortest(prefixes) if len(prefixes) < REF_PREFIXES_MAX else ()
-    return LsRefs(b"peel" in flags, b"symrefs" in flags, b"unborn" in flags, wanted)
+    return LsRefs(
+        peel=b"peel" in flags,
+        symrefs=b"symrefs" in flags,
+        unborn=b"unborn" in flags,
+        prefixes=wanted,
+    )
 
 
 def _shortest(prefixes: list[str]) -> tuple[str, ...]:

@@ -52,8 +52,7 @@ def pkt_lines(lines: list[str]) -> bytes:
 
 
 class PktParser:
-    """An incremental parser: call ``feed``, then ``next_packet`` until it returns ``None``, and
-    repeat."""
+    """An incremental parser: after each ``feed``, call ``next_packet`` until it returns None."""
 
     __slots__ = ("_buffer", "_bytes_max", "_consumed")
 

@@ -25,9 +25,19 @@ from node.protocol.model.names import BadRepositoryName
 from node.protocol.model.reasons import code_of
 
 FAILURES = (
-    Problem, AccessRefused, BadRepositoryName, RepositoryAbsent, ReadUnavailable, Busy, StorageError, FetchFailed,
-    BadPktLine, BadPushRequest, BadFetchRequest, BodyRefused,
-)  # fmt: skip
+    Problem,
+    AccessRefused,
+    BadRepositoryName,
+    RepositoryAbsent,
+    ReadUnavailable,
+    Busy,
+    StorageError,
+    FetchFailed,
+    BadPktLine,
+    BadPushRequest,
+    BadFetchRequest,
+    BodyRefused,
+)
 
 GIT_KINDS: Mapping[str, ProblemType] = MappingProxyType(
     {
@@ -77,12 +87,10 @@ def problem_of(error: Exception) -> Problem:
             return error
         case AccessRefused():
             what = refusal(error.decision)
-            asks = (
-                {"WWW-Authenticate": 'Basic realm="gitquorum"'}
-                if what.kind.slug == "unauthenticated"
-                else {}
-            )
-            return replace(what, detail=error.decision.reason, headers=asks)
+            headers = {}
+            if what.kind.slug == "unauthenticated":
+                headers["WWW-Authenticate"] = 'Basic realm="gitquorum"'
+            return replace(what, detail=error.decision.reason, headers=headers)
         case BadRepositoryName():
             return problem("bad-name", str(error))
         case RepositoryAbsent():

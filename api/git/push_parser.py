@@ -69,8 +69,7 @@ class CommandList:
 
     @property
     def sends_pack(self) -> bool:
-        """Whether a pack follows. git sends one, possibly empty, unless every command deletes a
-        ref."""
+        """Whether a pack follows. git sends one, possibly empty, unless it only deletes refs."""
         return not all(command.deletes for command in self.commands)
 
 
@@ -97,11 +96,8 @@ class PushRequestParser:
         self._packets.feed(data)
         while (packet := self._packets.next_packet()) is not None:
             if packet is Special.FLUSH:
-                if (
-                    self._in_options
-                    or not self._commands
-                    or b"push-options" not in self._capabilities
-                ):
+                has_options = self._commands and b"push-options" in self._capabilities
+                if self._in_options or not has_options:
                     return self._request()
                 self._in_options = True
             elif isinstance(packet, Special):
@@ -119,9 +115,8 @@ class PushRequestParser:
     def _on_line(self, line: bytes) -> None:
         if match := _COMMAND.fullmatch(line):
             old, new, ref, capabilities = match.groups()
-            self._commands.append(
-                Command(ref.decode("utf-8", "surrogateescape"), self._oid(old), self._oid(new))
-            )
+            name = ref.decode("utf-8", "surrogateescape")
+            self._commands.append(Command(name, self._oid(old), self._oid(new)))
             if capabilities is not None:
                 self._on_capabilities(capabilities)
         elif match := _SHALLOW.fullmatch(line):
@@ -169,10 +164,10 @@ class PushRequestParser:
 
     def _request(self) -> CommandList:
         return CommandList(
-            tuple(self._commands),
-            self._capabilities,
-            tuple(self._shallow),
-            tuple(self._options),
-            self._refusal,
-            self._format or ObjectFormat.SHA1,
+            commands=tuple(self._commands),
+            capabilities=self._capabilities,
+            shallow=tuple(self._shallow),
+            options=tuple(self._options),
+            refusal=self._refusal,
+            object_format=self._format or ObjectFormat.SHA1,
         )

@@ -72,14 +72,17 @@ async def to_push(
         fresh = replace(fresh, consistency=Consistency.LINEARIZABLE)
     service.writes.check(name)
     await service.writes.expect(name)
+
     try:
         register = await read(service, exchange, name, fresh)
     except ReadUnavailable as error:
         if reason_of(error.sentence) is not Reason.NO_QUORUM:
             raise
         exchange.position = error.position
-        raise _no_quorum(exchange, await service.writes.unreachable_quorum(name, error)) from error
+        reason = await service.writes.unreachable_quorum(name, error)
+        raise _no_quorum(exchange, reason) from error
     await service.writes.expect(name)
+
     if exchange.resends:  # Only now is it certain that no copy of the push can commit.
         confirmed = fresh.consistency is Consistency.LINEARIZABLE
         obstacle = await service.writes.missing_quorum(name, confirmed=confirmed)

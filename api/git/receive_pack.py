@@ -19,7 +19,7 @@ from api.git.problems import FAILURES
 from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
-from api.git.unadvertised_refs import needs_translation, translate
+from api.git.unadvertised_refs import Translated, needs_translation, translate
 from api.outpost_routing import region_of
 from api.problems import Problem
 from api.request_log import RequestLogEntry, RequestResult
@@ -80,10 +80,9 @@ async def receive_pack(
     name: RepositoryName,
     by: Credential,
 ) -> None:
-    """Answer ``POST …/git-receive-pack`` for a repository that exists."""
-    pieces = exchange.body.pieces(
-        config.push_commands_bytes_max + config.pack_bytes_max, "the pack", USE_IMPORT
-    )
+    """Answers ``POST …/git-receive-pack`` for a repository that exists."""
+    bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
+    pieces = exchange.body.pieces(bytes_max, "the pack", USE_IMPORT)
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
@@ -92,7 +91,9 @@ async def receive_pack(
                 await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
                 await exchange.answer(HTTPStatus.OK, RESULT, b"")
                 return
-            await answer_push(exchange, service, config, name, by, request, head, pieces)
+            await answer_push(
+                exchange, service, config, name, by=by, request=request, head=head, pieces=pieces
+            )
 
 
 async def answer_repeat(
@@ -114,7 +115,7 @@ async def answer_repeat(
             outcome = await service.writes.repeats.committed(_arrival(exchange, name, by, request))
         if outcome is not None:
             band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
-            await _answer(exchange, name, request, band, outcome, {})
+            await _answer(exchange, name, request, band, outcome, written_as={})
     return outcome is not None
 
 
@@ -132,7 +133,7 @@ async def answer_push(
     ``head`` is the part of the pack already read, and ``pieces`` is the rest."""
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
-    outcome, written_as = await _push(exchange, service, name, by, request, pack, band)
+    outcome, written_as = await _push(exchange, service, name, by, request, pack=pack, band=band)
     await _answer(exchange, name, request, band, outcome, written_as)
 
 
@@ -148,10 +149,11 @@ async def _answer(
     if not exchange.body.ended:
         await exchange.body.skip(SKIP_BYTES_MAX, SKIP_S)
         exchange.linger = (LINGER_BYTES, LINGER_S)
+
     url = exchange.site_url
-    notice = (
-        unknown_notice(outcome, url) if request.side_band and request.shows_missing_status else ""
-    )
+    notice = ""
+    if request.side_band and request.shows_missing_status:
+        notice = unknown_notice(outcome, url)
     said = report(
         request.commands,
         outcome,
@@ -160,6 +162,7 @@ async def _answer(
         written_as=written_as,
         omit_unknown=bool(notice),
     )
+
     result = f"gitquorum: {notice}" if notice else remark(outcome, region_of(name))
     lines = (
         _missing(request.commands, written_as),
@@ -177,9 +180,8 @@ async def refuse_oversized(exchange: GitExchange, what: Problem) -> None:
     must list every ref."""
     exchange.log_entry.refuse(what)
     exchange.linger = (LINGER_BYTES, LINGER_S)
-    await exchange.answer(
-        HTTPStatus.OK, RESULT, pkt(f"\x03nothing was written: {what.detail}\n".encode()) + FLUSH_PKT
-    )
+    error = pkt(f"\x03nothing was written: {what.detail}\n".encode())
+    await exchange.answer(HTTPStatus.OK, RESULT, error + FLUSH_PKT)
 
 
 async def read_commands(
@@ -241,15 +243,11 @@ async def _push(
     try:
         if request.refusal:
             return LimitExceeded(request.refusal), {}
+
         if any(map(needs_translation, commands)):
             try:
                 async with repeats.receiving(arrival):
-                    register = await service.reads.read(
-                        name, Consistency.LINEARIZABLE, client=exchange.client
-                    )
-                    commands, written_as = await asyncio.to_thread(
-                        translate, commands, register.refs
-                    )
+                    commands, written_as = await _translated(exchange, service, name, commands)
             except NodeError as error:
                 if not exchange.may_be_repeat:
                     raise
@@ -257,6 +255,7 @@ async def _push(
             if not commands:
                 return _NOTHING_TO_WRITE, written_as
             arrival = replace(arrival, commands=commands)
+
         push = PushRequest(
             name,
             commands,
@@ -276,11 +275,9 @@ async def _push(
         raise ClientGone(
             "the client hung up while its push was waiting; nothing was written"
         ) from None
-    except PackRefused as error:
-        return (
-            PackRefused(f"{error}; {USE_IMPORT}") if isinstance(error, PackTooLarge) else error
-        ), {}
-    except (DiskRefused, PreReceiveFailed) as error:
+    except PackTooLarge as error:
+        return PackRefused(f"{error}; {USE_IMPORT}"), {}
+    except (PackRefused, DiskRefused, PreReceiveFailed) as error:
         return error, {}
     except NodeError as error:
         if exchange.started or exchange.stock_git:
@@ -288,8 +285,16 @@ async def _push(
         raise
     finally:
         await band.close()
+
     exchange.position = outcome.position or exchange.position
     return outcome, written_as
+
+
+async def _translated(
+    exchange: GitExchange, service: Service, name: RepositoryName, commands: Sequence[Command]
+) -> Translated:
+    register = await service.reads.read(name, Consistency.LINEARIZABLE, client=exchange.client)
+    return await asyncio.to_thread(translate, commands, register.refs)
 
 
 def _arrival(
@@ -313,11 +318,12 @@ def _renamed(outcome: Outcome | NodeError, written_as: Mapping[str, str | None])
     Otherwise returns an empty string."""
     if not isinstance(outcome, Outcome) or outcome.kind is not OutcomeKind.COMMITTED:
         return ""
-    copies = set(filter(None, written_as.values())).difference(ref for ref, _ in outcome.rejections)
+    copies = {copy for copy in written_as.values() if copy}
+    rejected = {ref for ref, _ in outcome.rejections}
+    if copies <= rejected:
+        return ""
     return (
         f"gitquorum: conflict refs that this repository lacked are stored below {RECOVERED_PREFIX}"
-        if copies
-        else ""
     )
 
 
@@ -329,18 +335,11 @@ def _note(log_entry: RequestLogEntry, outcome: Outcome | NodeError) -> None:
         case Outcome():
             log_entry.transaction = outcome.txn
             if outcome.kind is not OutcomeKind.COMMITTED:
-                log_entry.record(
-                    _RESULTS[outcome.kind],
-                    outcome.reason or next((reason for _, reason in outcome.rejections), ""),
-                )
-        case AccessRefused():
-            log_entry.record(
-                "failed" if outcome.decision.answer is Ruling.UNKNOWN else "refused", str(outcome)
-            )
+                first_rejection = next((reason for _, reason in outcome.rejections), "")
+                log_entry.record(_RESULTS[outcome.kind], outcome.reason or first_rejection)
+        case AccessRefused() if outcome.decision.answer is Ruling.UNKNOWN:
+            log_entry.record("failed", str(outcome))
+        case AccessRefused() | PackRefused() | LimitExceeded() | RepositoryAbsent():
+            log_entry.record("refused", str(outcome))
         case _:
-            log_entry.record(
-                "refused"
-                if isinstance(outcome, PackRefused | LimitExceeded | RepositoryAbsent)
-                else "failed",
-                str(outcome),
-            )
+            log_entry.record("failed", str(outcome))

@@ -25,6 +25,7 @@ async def refuse(exchange: GitExchange, path: str, problem: Problem) -> None:
     in_band = exchange.stock_git and exchange.method == "POST" and not asks_for_credential
     oversized = problem.kind.slug == "body-too-large"
     reason = printable_lines(problem.detail or problem.kind.advice).encode()[:REASON_BYTES_MAX]
+
     if in_band and path.endswith(".git/git-upload-pack"):
         if oversized:
             exchange.linger = OVERSIZED_LINGER
@@ -32,10 +33,8 @@ async def refuse(exchange: GitExchange, path: str, problem: Problem) -> None:
     elif in_band and oversized:
         await refuse_oversized(exchange, problem)
     elif in_band and path.endswith(".git/git-receive-pack"):
-        # No ref is reported as rejected, because an earlier copy of this request may have been
-        # committed.
-        await exchange.refuse(
-            problem, in_band=(side_band.RESULT, pkt(b"\x03%b\n" % reason) + FLUSH_PKT)
-        )
+        # No ref is reported as rejected: an earlier copy of this request may have been committed.
+        body = pkt(b"\x03%b\n" % reason) + FLUSH_PKT
+        await exchange.refuse(problem, in_band=(side_band.RESULT, body))
     else:
         await exchange.refuse(problem)

@@ -47,13 +47,13 @@ def report(
             unpack = "ok"
             reasons = _reasons(commands, outcome, atomic=atomic, url=url)
             rejected: dict[str, str] = dict(outcome.rejections)
-            reasons |= {
-                ref: rejected[copy] for ref, copy in written_as.items() if copy and copy in rejected
-            }
-            reasons |= {
-                ref: None for ref, copy in written_as.items() if copy is None and not atomic
-            }
-            if omit_unknown and (notice := unknown_notice(outcome, url)):
+            for ref, copy in written_as.items():
+                if copy and copy in rejected:
+                    reasons[ref] = rejected[copy]
+                elif copy is None and not atomic:
+                    reasons[ref] = None
+            notice = unknown_notice(outcome, url) if omit_unknown else ""
+            if notice:
                 commands = [command for command in commands if reasons[command.ref] != notice]
         case Busy():
             unpack = f"{BUSY}: {outcome}"
@@ -64,18 +64,17 @@ def report(
         case _:
             unpack = str(outcome)
             reasons = {command.ref: UNPACK_FAILED for command in commands}
+
     lines = [pkt(b"unpack " + _one_line(unpack) + b"\n")]
-    for command in commands:
-        ref = command.ref.encode("utf-8", "surrogateescape")
-        reason = reasons[command.ref]
-        lines.append(
-            pkt(
-                b"ok " + ref + b"\n"
-                if reason is None
-                else b"ng " + ref + b" " + _one_line(reason) + b"\n"
-            )
-        )
+    lines += [_status_line(command.ref, reasons[command.ref]) for command in commands]
     return b"".join((*lines, FLUSH_PKT))
+
+
+def _status_line(ref: str, reason: str | None) -> bytes:
+    name = ref.encode("utf-8", "surrogateescape")
+    if reason is None:
+        return pkt(b"ok %b\n" % name)
+    return pkt(b"ng %b %b\n" % (name, _one_line(reason)))
 
 
 def _reasons(
@@ -125,7 +124,5 @@ def remark(outcome: Outcome | NodeError, outpost: str = "") -> str:
 
 
 def _one_line(text: str) -> bytes:
-    return (
-        printable(" ".join(text.split())[:REASON_LENGTH_MAX]).encode("utf-8", "replace")
-        or b"refused"
-    )
+    line = " ".join(text.split())[:REASON_LENGTH_MAX]
+    return printable(line).encode("utf-8", "replace") or b"refused"

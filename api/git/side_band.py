@@ -77,13 +77,12 @@ class SideBand:
         await self.close()
         self._add(remark)
         if self._enabled:
-            self._pending += b"".join(
-                pkt(b"\x01" + report[at : at + _DATA_MAX])
-                for at in range(0, len(report), _DATA_MAX)
-            )
+            for at in range(0, len(report), _DATA_MAX):
+                self._pending += pkt(b"\x01" + report[at : at + _DATA_MAX])
             self._pending += FLUSH_PKT
         else:
             self._pending += report
+
         if not self._exchange.started:
             await self._exchange.answer(HTTPStatus.OK, RESULT, bytes(self._pending))
         else:
@@ -107,10 +106,10 @@ class SideBand:
             return
         for line in text.splitlines():
             parts = _COLOR.split(line[:LINE_BYTES_MAX])
+            # The parts alternate between text and color codes.
             parts[::2] = map(printable_lines, parts[::2])
-            packet = pkt(
-                b"\x02" + "".join(parts).encode("utf-8", "replace")[:LINE_BYTES_MAX] + b"\n"
-            )
+            message = "".join(parts).encode("utf-8", "replace")
+            packet = pkt(b"\x02" + message[:LINE_BYTES_MAX] + b"\n")
             if len(self._pending) + len(packet) <= PENDING_BYTES_MAX:
                 self._pending += packet
 
@@ -120,11 +119,9 @@ class SideBand:
         if self._watcher is None and self._exchange.body.ended:
             self._watcher = loop.create_task(self._watch())
         if self._enabled and not self._pending:
+            waited_s = loop.time() - began_at
             # After a carriage return, git's next line replaces this one.
-            line = (
-                f"\x02gitquorum: the push waits for {self.wait.what} "
-                f"({loop.time() - began_at:.0f} s)\r"
-            )
+            line = f"\x02gitquorum: the push waits for {self.wait.what} ({waited_s:.0f} s)\r"
             self._pending += KEEPALIVE_PKT if self._quiet else pkt(line.encode())
             self._flush_soon()
 

@@ -2,7 +2,7 @@
 
     GET  info/refs?service=git-upload-pack     advertise.py      answered in process
     GET  info/refs?service=git-receive-pack    advertise.py      answered in process
-    POST git-upload-pack                       upload_pack.py    ls-refs in process, objects from git
+    POST git-upload-pack                       upload_pack.py    ls-refs in process, packs from git
     POST git-receive-pack                      receive_pack.py   the quorum decides
     GET  bundles/…                             bundles.py        cacheable bundle files
 
@@ -54,10 +54,8 @@ class SmartHttp:
         self._service = service
         self._config = config
         self.rate_limiter = RateLimiter(config)
-        self.budget = Budget(
-            max(config.fetch_request_bytes_max, config.push_commands_bytes_max),
-            config.connections_max,
-        )
+        request_bytes_max = max(config.fetch_request_bytes_max, config.push_commands_bytes_max)
+        self.budget = Budget(request_bytes_max, waiting_max=config.connections_max)
         """The memory budget for requests. SSH shares both this budget and the rate limiter."""
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
@@ -69,8 +67,8 @@ class SmartHttp:
                 if isinstance(error, ClientGone):
                     exchange.log_entry.record("left", str(error))
                     return
-                # Leave the response truncated, so that the client detects the failure.
                 if exchange.started:
+                    # Leave the response truncated, so that the client detects the failure.
                     exchange.log_entry.alias = "answer cut short"
                     exchange.log_entry.refuse(problem_of(error))
                     return
@@ -88,12 +86,14 @@ class SmartHttp:
             raise problem("no-such-path")
         name = RepositoryName.parse(f"{match[1]}/{match[2]}")
         what = match[3]
+
         if what == "info/refs":
             _check_method(exchange, "GET", "HEAD")
             service = _service(scope["query_string"])
-            shows = service != "git-upload-pack" or _protocol_version(exchange) != 2
+            shows_refs = service != "git-upload-pack" or _protocol_version(exchange) != 2
+            kind: ReadKind | None = "refs" if shows_refs else None
             allow_stand_in()
-            name, by = await self._admit(exchange, scope, name, service, "refs" if shows else None)
+            name, by = await self._admit(exchange, scope, name, service, kind)
             await self._advertise(exchange, name, service, by)
         elif what in GIT:
             exchange.log_entry.route = "push" if what == "git-receive-pack" else "clone"
@@ -112,7 +112,7 @@ class SmartHttp:
         elif bundle := bundles.PATH.fullmatch(what):
             _check_method(exchange, "GET", "HEAD")
             exchange.log_entry.route = "clone"
-            await self._serve_bundle(exchange, scope, name, bundle[1], bundle[2])
+            await self._serve_bundle(exchange, scope, name, tag=bundle[1], sha256=bundle[2])
         else:
             raise git_problem("dumb-http")
 
@@ -121,14 +121,15 @@ class SmartHttp:
     ) -> bool:
         """Answers the repeat of a committed push whose client may now only read, as in an archived
         repository. Returns False for any other request."""
-        if (
-            not (exchange.may_be_repeat and exchange.stock_git)
-            or refused.decision.answer is not Ruling.FORBIDDEN
-        ):
+        if not (exchange.may_be_repeat and exchange.stock_git):
             return False
+        if refused.decision.answer is not Ruling.FORBIDDEN:
+            return False
+
         access = self._service.access
         by = await self._credential(scope)
-        name = nearest(access, await access.resolve(name, by), scope)
+        resolved = await access.resolve(name, by)
+        name = nearest(access, resolved, scope)
         if access.judge(by, Right.READ, name).answer is not Ruling.ALLOWED:
             return False
         await require_local(name.key)
@@ -166,15 +167,16 @@ class SmartHttp:
         capability advertisement, which reveals no refs or objects."""
         access = self._service.access
         by = await self._credential(scope)
-        name = nearest(access, await access.resolve(name, by), scope)
+        resolved = await access.resolve(name, by)
+        name = nearest(access, resolved, scope)
         who = await admitted(access, by, GIT[service], name, scope, self.rate_limiter)
+
         exchange.client = client_of(access, who, scope)
         exchange.warning = warning(who, access.now)
         self.rate_limiter.count(exchange.client)
         if kind:
-            note(
-                access, who, service, name.key, scope, reads=service == "git-upload-pack", kind=kind
-            )
+            is_fetch = service == "git-upload-pack"
+            note(access, who, service, name.key, scope, reads=is_fetch, kind=kind)
         return name, by
 
     async def _credential(self, scope: Scope) -> Credential:
@@ -193,9 +195,8 @@ class SmartHttp:
         if service == "git-receive-pack":
             register = await reads.to_push(self._service, exchange, name, fresh)
             self._service.writes.repeats.advertised(register, by)
-            pieces = advertise.receive_pack(
-                register, head, exchange.headers.get(b"user-agent", b"")
-            )
+            user_agent = exchange.headers.get(b"user-agent", b"")
+            pieces = advertise.receive_pack(register, head, user_agent)
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)
             offered = bundles.offered(self._service, self._config, name, register)
@@ -211,28 +212,30 @@ class SmartHttp:
         self, exchange: GitExchange, scope: Scope, name: RepositoryName, what: str, by: Credential
     ) -> None:
         fresh = reads.freshness(exchange)
-        if what == "git-upload-pack":
-            version = _protocol_version(exchange)
-
-            async def read() -> Register:
-                """Checks access again, because access may have been revoked while the client was
-                slowly sending its request."""
-                await self._service.access.require(await self._credential(scope), GIT[what], name)
-                return await reads.to_fetch(self._service, exchange, name, fresh)
-
-            bundle_list = partial(
-                bundles.bundle_list,
-                self._service,
-                self._config,
-                name,
-                base_url(self._config, scope),
-            )
-            await upload_pack(
-                exchange, self._service, self._config, self.budget, version, read, bundle_list
-            )
+        if what == "git-receive-pack":
+            await reads.find(self._service, exchange, name)
+            await receive_pack(exchange, self._service, self._config, self.budget, name, by)
             return
-        await reads.find(self._service, exchange, name)
-        await receive_pack(exchange, self._service, self._config, self.budget, name, by)
+
+        async def read() -> Register:
+            """Checks access again, because access may have been revoked while the client was
+            slowly sending its request."""
+            credential = await self._credential(scope)
+            await self._service.access.require(credential, GIT[what], name)
+            return await reads.to_fetch(self._service, exchange, name, fresh)
+
+        version = _protocol_version(exchange)
+        url = base_url(self._config, scope)
+        bundle_list = partial(bundles.bundle_list, self._service, self._config, name, url)
+        await upload_pack(
+            exchange,
+            self._service,
+            self._config,
+            self.budget,
+            version=version,
+            read=read,
+            bundle_list=bundle_list,
+        )
 
 
 def _check_method(exchange: GitExchange, *allowed: str) -> None:

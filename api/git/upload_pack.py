@@ -61,7 +61,9 @@ async def upload_pack(
         body = await exchange.body.read_all(
             config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS
         )
-        answering = answer_fetch(exchange, service, share, version, body, read, bundle_list)
+        answering = answer_fetch(
+            exchange, service, share, version, body=body, read=read, bundle_list=bundle_list
+        )
         del body  # drop this reference, so that identical requests can share one copy
         await answering
 
@@ -83,32 +85,32 @@ async def answer_fetch(
     else:
         exchange.log_entry.classify("refs" if isinstance(asked, LsRefs) else "negotiation")
         exchange.log_entry.route = "refs"
+
     register = await read()
-    if (
-        isinstance(asked, LsRefs | Objects)
-        and asked.object_format
-        and asked.object_format is not register.object_format
-    ):
-        raise BadFetchRequest(
-            f"mismatched object format: server {register.object_format.value}; "
-            f"client {asked.object_format.value}"
-        )
+    if isinstance(asked, LsRefs | Objects):
+        _check_object_format(asked, register)
+
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
     elif isinstance(asked, BundleUri):
-        await exchange.answer(
-            HTTPStatus.OK, RESULT, await bundle_list(register) if bundle_list else FLUSH_PKT
-        )
+        listed = await bundle_list(register) if bundle_list else FLUSH_PKT
+        await exchange.answer(HTTPStatus.OK, RESULT, listed)
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
-        await send_pieces(
-            exchange, RESULT, await prepared(lambda each: ls_refs(each, asked), register)
-        )
+        pieces = await prepared(lambda each: ls_refs(each, asked), register)
+        await send_pieces(exchange, RESULT, pieces)
     else:
         body = share.one_copy((register.repository, version, asked.same), body)
         wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)
-        await _stream(
-            exchange, asked, service.fetches.upload_pack(register, wanted, client=exchange.client)
+        answer = service.fetches.upload_pack(register, wanted, client=exchange.client)
+        await _stream(exchange, asked, answer)
+
+
+def _check_object_format(asked: LsRefs | Objects, register: Register) -> None:
+    if asked.object_format and asked.object_format is not register.object_format:
+        raise BadFetchRequest(
+            f"mismatched object format: server {register.object_format.value}; "
+            f"client {asked.object_format.value}"
         )
 
 
@@ -142,11 +144,11 @@ async def _stream(
     """Streams the response until it ends or the client disconnects. A disconnect is noticed even
     while the client is queued. The source of the response is always closed."""
     try:
-        await exchange.until_gone(
-            _send_all(FetchAnswer(exchange, asked), exchange.log_entry, answer)
-        )
+        client = FetchAnswer(exchange, asked)
+        await exchange.until_gone(_send_all(client, exchange.log_entry, answer))
     finally:
-        if (close := getattr(answer, "aclose", None)) is not None:
+        close = getattr(answer, "aclose", None)
+        if close is not None:
             await close()
 
 
@@ -155,15 +157,16 @@ async def _send_all(
 ) -> None:
     try:
         async for piece in answer:
-            await (client.wait(piece) if isinstance(piece, Waiting) else client.write(piece))
+            if isinstance(piece, Waiting):
+                await client.wait(piece)
+            else:
+                await client.write(piece)
     except NodeError as error:
-        log_entry.record(
-            _result_of(error), f"the answer was cut short: {error}" if client.begun else str(error)
-        )
+        reason = f"the answer was cut short: {error}" if client.begun else str(error)
+        log_entry.record(_result_of(error), reason)
         log_entry.alias = "fetch cut short" if client.begun else ""
         if client.begun:
-            # Leave the response truncated; if it ended normally, it would look complete to the
-            # client.
+            # Leave the response truncated; if it ended normally, it would look complete.
             return
         if isinstance(error, FetchFailed) and error.answer:
             await client.write(error.answer)
