@@ -55,6 +55,7 @@ from api.rest.protection import ProtectionRoutes
 from api.rest.public_keys import AuthorityRoutes, SshRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
+from api.rest.repository_writes import RepositoryWriteRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.voters import VoterRoutes
@@ -117,15 +118,17 @@ def create_app(
     forwarding = HttpForwarding(upstream, config) if upstream else None
     routed: Callable[[ASGIApp], ASGIApp] = forwarding.around if forwarding else lambda part: part
     replicate = None if direct is None else Replicate(direct, config)
-    app = _Application(lifespan, request_log, routed, web, smart_http, replicate, lfs)
+    app = _Application(
+        lifespan, request_log, routed, web=web, smart_http=smart_http, replicate=replicate, lfs=lfs
+    )
     if forwarding is not None:
-        app.forwarded = RequestMiddleware(
-            _forwarded(app, config, forwarding, ssh), request_log, "peer"
-        )
-    repositories = RepositoryRoutes(service, config)
+        forwarded = _forwarded(app, config, forwarding, ssh)
+        app.forwarded = RequestMiddleware(forwarded, request_log, "peer")
+
     rate_limiter = RateLimiter(config)
     backend = Backend(service, config, rest_workers)
     app.github = GitHubApi(backend, rate_limiter, request_log, web, routed)
+
     routers = [
         HealthRoutes(service, sampler).router,
         NodeRoutes(service, config).router,
@@ -133,7 +136,8 @@ def create_app(
         AuthorityRoutes(config).router,
         NameRoutes(service, config).router,
         OwnerRoutes(service, config).router,
-        repositories.router,
+        RepositoryWriteRoutes(service, config).router,
+        RepositoryRoutes(service, config).router,
         CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
         ProtectionRoutes(service).router,
@@ -161,6 +165,7 @@ def create_app(
         routers.append(SharedKeyRoutes(exchange_keys, config).router)
     if isolation is not None:
         routers.append(DrillRoutes(isolation, config).router)
+
     authorizer = [Depends(Authorizer(lambda: service.access, rate_limiter))]
     for router in routers:
         app.include_router(router, dependencies=authorizer)
@@ -181,9 +186,8 @@ def _forwarded(
     async def serve(scope: Scope, receive: Receive, send: Send) -> None:
         require_mutual_tls(scope, config)
         if ssh and ssh.upstream and scope["path"] == f"{FORWARD_PATH}ssh":
-            return await ForwardedCommands(ssh, ssh.upstream, commands.execute)(
-                scope, receive, send
-            )
+            serve_ssh = ForwardedCommands(ssh, ssh.upstream, commands.execute)
+            return await serve_ssh(scope, receive, send)
         await app(*forwarding.unwrap(scope, receive, send))
 
     return serve
@@ -197,6 +201,10 @@ class _Application(FastAPI):
     sub_path: SubPath | None = None
     forwarded: ASGIApp | None = None
     github: GitHubApi
+    _web: ASGIApp | None = None
+    _smart_http: ASGIApp | None = None
+    _lfs: ASGIApp | None = None
+    _replicate: ASGIApp | None = None
 
     def __init__(
         self,
@@ -208,20 +216,15 @@ class _Application(FastAPI):
         replicate: ASGIApp | None,
         lfs: Lfs | None,
     ) -> None:
-        self._web = (
-            None
-            if web is None
-            else (web.handles, RequestMiddleware(routed(web), request_log, "page"))
-        )
-        self._smart_http = (
-            None
-            if smart_http is None
-            else RequestMiddleware(routed(smart_http), request_log, "refs")
-        )
-        self._lfs = None if lfs is None else RequestMiddleware(routed(lfs), request_log, "lfs")
-        self._replicate = (
-            None if replicate is None else RequestMiddleware(replicate, request_log, "peer")
-        )
+        if web is not None:
+            self._is_page = web.handles
+            self._web = RequestMiddleware(routed(web), request_log, "page")
+        if smart_http is not None:
+            self._smart_http = RequestMiddleware(routed(smart_http), request_log, "refs")
+        if lfs is not None:
+            self._lfs = RequestMiddleware(routed(lfs), request_log, "lfs")
+        if replicate is not None:
+            self._replicate = RequestMiddleware(replicate, request_log, "peer")
         super().__init__(
             title="gitquorum",
             version=VERSION,
@@ -244,26 +247,23 @@ class _Application(FastAPI):
                 return await self.forwarded(scope, receive, send)
             if self.sub_path is not None and "forwarded" not in scope:
                 send = self.sub_path.adapt(scope, send)
-            if self._smart_http is not None and _SMART_PATH.fullmatch(scope["path"]):
-                if (
-                    self._lfs is not None
-                    and "/info/lfs/" in scope["path"]
-                    and LFS_PATH.fullmatch(scope["path"])
-                ):
+
+            path = scope["path"]
+            if self._smart_http is not None and _SMART_PATH.fullmatch(path):
+                if self._lfs is not None and "/info/lfs/" in path and LFS_PATH.fullmatch(path):
                     return await self._lfs(scope, receive, send)
                 return await self._smart_http(scope, receive, send)
-            if self._replicate is not None and scope["path"].startswith(REPLICATE_PATH):
+            if self._replicate is not None and path.startswith(REPLICATE_PATH):
                 return await self._replicate(scope, receive, send)
             if self.github.handles(scope):
                 return await self.github(scope, receive, send)
-            if self._web is not None and self._web[0](scope):
-                return await self._web[1](scope, receive, send)
+            if self._web is not None and self._is_page(scope):
+                return await self._web(scope, receive, send)
         await super().__call__(scope, receive, send)
 
     def openapi(self) -> dict[str, Any]:
-        return openapi.document(self) | (
-            {"servers": [{"url": self.sub_path.root}]} if self.sub_path else {}
-        )
+        servers = {"servers": [{"url": self.sub_path.root}]} if self.sub_path else {}
+        return openapi.document(self) | servers
 
 
 async def _explain(request: Request, error: Exception) -> Response:
@@ -271,17 +271,14 @@ async def _explain(request: Request, error: Exception) -> Response:
 
 
 async def _explain_status(request: Request, error: Exception) -> Response:
-    """Turns the router's errors, such as an unknown path or an unsupported method, into problem
-    documents."""
+    """Turns the router's errors, such as an unknown path or method, into problem documents."""
     assert isinstance(error, HTTPException)
     match error.status_code:
         case 404:
             return explained(problem("no-such-path"), request.scope)
         case 405:
-            return explained(
-                problem("method-not-allowed", headers={"Allow": ", ".join(_methods_of(request))}),
-                request.scope,
-            )
+            headers = {"Allow": ", ".join(_methods_of(request))}
+            return explained(problem("method-not-allowed", headers=headers), request.scope)
         case _:
             return explained(problem("bad-framing", str(error.detail)), request.scope)
 

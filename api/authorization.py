@@ -208,52 +208,51 @@ class Authorizer:
                 "forbidden",
                 "The request is refused because no access rule is defined for this path.",
             )
+
         about_this_node = (
             needs is EVERYBODY or needs.on is On.CLUSTER or (request.method, path) in USES_HOOK_KEY
         )
         if not about_this_node:
             allow_stand_in(for_repository=needs.on is On.REPOSITORY)
+
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))
         request.state.by = by
+
+        scope = request.scope
+        what = f"{request.method} {path}"
         if needs is not EVERYBODY:
-            name: Target = CLUSTER if needs.on is On.CLUSTER else SELF
-            if needs.on is On.REPOSITORY:
-                found = await access.resolve(named(request), by)
-                name = request.state.name = (
-                    nearest(access, found, request.scope) if has_outpost_route(path) else found
-                )
-            elif path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
-                lists = access.state.lists
-                typed = named(request)
-                # Alarms print ids; a name wins over an id.
-                is_id = lists.get(typed.key) and not lists.holder(typed.key)
-                by_name = lists.resolve(typed, access.state.detour(typed.key))
-                request.state.name = typed if is_id or "id" in request.query_params else by_name
-            who = request.state.who = await admitted(
-                access, by, needs.right, name, request.scope, self._rate_limiter
-            )
-            self._rate_limiter.count(client_of(access, who, request.scope))
+            target = await _resolve_target(access, request, by, needs.on)
+            who = await admitted(access, by, needs.right, target, scope, self._rate_limiter)
+            request.state.who = who
+            self._rate_limiter.count(client_of(access, who, scope))
             repository = named(request).key if "repo" in request.path_params else ""
-            note(
-                access,
-                who,
-                f"{request.method} {path}",
-                repository,
-                request.scope,
-                reads=request.method == "GET",
-            )
+            note(access, who, what, repository, scope, reads=request.method == "GET")
         elif path not in PROBES:
-            self._rate_limiter.count(client_of(access, ANONYMOUS, request.scope))
+            self._rate_limiter.count(client_of(access, ANONYMOUS, scope))
             if by.operator:
-                note(
-                    access,
-                    await visitor(access, by),
-                    f"{request.method} {path}",
-                    "",
-                    request.scope,
-                    reads=True,
-                )
+                who = await visitor(access, by)
+                note(access, who, what, "", scope, reads=True)
+
+
+async def _resolve_target(access: Access, request: Request, by: Credential, on: On) -> Target:
+    """Returns the target on which the route requires its right.
+    If it resolves a repository's name, it stores the result in the request's state."""
+    path = request.scope["route"].path
+    if on is On.REPOSITORY:
+        found = await access.resolve(named(request), by)
+        name = nearest(access, found, request.scope) if has_outpost_route(path) else found
+        request.state.name = name
+        return name
+
+    if path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
+        lists = access.state.lists
+        typed = named(request)
+        # Alarms print ids; a name wins over an id.
+        is_id = lists.get(typed.key) and not lists.holder(typed.key)
+        by_name = lists.resolve(typed, access.state.detour(typed.key))
+        request.state.name = typed if is_id or "id" in request.query_params else by_name
+    return CLUSTER if on is On.CLUSTER else SELF
 
 
 async def admitted(
@@ -284,13 +283,12 @@ async def admitted(
         rate_limiter.count(client_of(access, ANONYMOUS, scope))
         raise
     log_entry.account = who.name
-    if (
-        log_entry.repository
-        and (path := getattr(scope.get("route"), "path", "")) not in NOT_FORWARDED
-    ):
+
+    path = getattr(scope.get("route"), "path", "")
+    if log_entry.repository and path not in NOT_FORWARDED:
         posts = bool(path) and scope["method"] not in ("GET", "HEAD")
-        read = read or (right <= Right.READ and not posts and path not in ON_VOTERS)
-        await require_local(RepoId(log_entry.repository), read=read)
+        suits_read_replica = right <= Right.READ and not posts and path not in ON_VOTERS
+        await require_local(RepoId(log_entry.repository), read=read or suits_read_replica)
     return who
 
 
@@ -316,6 +314,7 @@ def note(
     is_private = reads_repository and not access.state.repository(repository).public
     if who.holder != CLUSTER and not is_private:
         return
+
     log_entry = log_entry_of(scope)
     fields: dict[str, object] = {
         "account": who.name,
@@ -354,7 +353,8 @@ async def sees_all(access: Access, credential: Credential) -> bool:
     Anonymous callers get an answer at once, even during a partition."""
     if credential == Credential() and not access.open:
         return False
-    return (await access.decide(credential, Right.ADMIN)).answer is Ruling.ALLOWED
+    decision = await access.decide(credential, Right.ADMIN)
+    return decision.answer is Ruling.ALLOWED
 
 
 def is_admin(access: Access, request: Request) -> bool:
@@ -385,10 +385,10 @@ def client_of(access: Access, who: Who, scope: Scope) -> str:
 def authorizations(request: Request) -> list[str]:
     """Returns the ``Authorization`` headers.
     If there are none, falls back to the token headers that GitLab tools send."""
+    if given := request.headers.getlist("authorization"):
+        return given
     tokens = (value for name in TOKEN_HEADERS for value in request.headers.getlist(name))
-    return request.headers.getlist("authorization") or [
-        f"Bearer {token}" for token in tokens if token
-    ]
+    return [f"Bearer {token}" for token in tokens if token]
 
 
 def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
@@ -415,9 +415,8 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
             except ValueError:
                 pass
             else:
-                if password == "x-oauth-basic" or (
-                    user.startswith("gqt_") and len(user) > len(password)
-                ):
+                user_is_token = user.startswith("gqt_") and len(user) > len(password)
+                if password == "x-oauth-basic" or user_is_token:
                     password = ""
                 return password or user or " "
     raise problem(

@@ -86,11 +86,9 @@ class TaggedRoute(APIRoute):
 
         async def tagged(request: Request) -> Response:
             answer = await handler(request)
-            return (
-                _tagged(request, answer)
-                if request.method == "GET" and answer.status_code == 200
-                else answer
-            )
+            if request.method == "GET" and answer.status_code == 200:
+                return _tagged(request, answer)
+            return answer
 
         return tagged
 
@@ -100,8 +98,7 @@ def _tagged(request: Request, answer: Response) -> Response:
     answer.headers.update({"etag": etag, "cache-control": REVALIDATE})
     if not is_cached(request, etag):
         return answer
-    return Response(
-        None,
-        304,
-        {name: value for name, value in answer.headers.items() if not name.startswith("content-")},
-    )
+    headers = {
+        name: value for name, value in answer.headers.items() if not name.startswith("content-")
+    }
+    return Response(status_code=304, headers=headers)

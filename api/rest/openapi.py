@@ -29,9 +29,10 @@ COMMON_PROBLEMS: tuple[str, ...] = (
     "request-timeout",
     "target-too-long",
     "invalid-request",
-)
-COMMON_PROBLEMS += ("wrong-host", "headers-too-large", "internal-error", "busy")
-COMMON_PROBLEMS += (
+    "wrong-host",
+    "headers-too-large",
+    "internal-error",
+    "busy",
     "bad-header",
     "unauthenticated",
     "forbidden",
@@ -82,11 +83,13 @@ IF_NONE_MATCH = {
     "schema": {"type": "string"},
 }
 
-DESCRIPTION = """A cluster of Git servers in which every write is on a quorum of nodes before it is acknowledged.
-
-Any node accepts any request. Errors are `application/problem+json` (RFC 9457). Every answer has an `X-Request-Id`.
-Any git client can clone and push at `/{owner}/{repo}.git`.
-"""
+DESCRIPTION = (
+    "A cluster of Git servers in which every write is on a quorum of nodes "
+    "before it is acknowledged.\n\n"
+    "Any node accepts any request. Errors are `application/problem+json` (RFC 9457). "
+    "Every answer has an `X-Request-Id`.\n"
+    "Any git client can clone and push at `/{owner}/{repo}.git`.\n"
+)
 
 Responses = dict[int | str, dict[str, Any]]
 
@@ -101,11 +104,9 @@ def documented(
     problem type. An ``Unsettled`` response always has a ``Location``."""
     found: Responses = {}
     for status, model in models.items():
-        named = (
-            "X-Request-Id",
-            *(headers or {}).get(status, ()),
-            *(["Location"] if model is Unsettled else []),
-        )
+        named = ["X-Request-Id", *(headers or {}).get(status, ())]
+        if model is Unsettled:
+            named.append("Location")
         found[status] = {
             "model": model_of(model),
             "description": (model.__doc__ or "").strip(),
@@ -135,23 +136,19 @@ def _problem_responses(slugs: tuple[str, ...]) -> Responses:
                 "headers": {"X-Request-Id": _header("X-Request-Id")},
             },
         )
-        entry["content"][CONTENT_TYPE]["examples"].setdefault(
-            slug, {"summary": kind.title, "value": _problem_example(slug)}
-        )
+        examples = entry["content"][CONTENT_TYPE]["examples"]
+        examples.setdefault(slug, {"summary": kind.title, "value": _problem_example(slug)})
         if kind.retry_after_s is not None:
             entry["headers"]["Retry-After"] = _header("Retry-After")
-        titles = [
-            example["summary"] for example in entry["content"][CONTENT_TYPE]["examples"].values()
-        ]
+        titles = [example["summary"] for example in examples.values()]
         entry["description"] = "; ".join(titles) + "."
     return found
 
 
 def with_etag(responses: Responses) -> Responses:
     """Adds the caching headers and the 304 response to the ``responses`` of a cacheable read."""
-    headers = responses[200]["headers"] | {
-        name: _header(name) for name in ("ETag", "Cache-Control")
-    }
+    caching = {name: _header(name) for name in ("ETag", "Cache-Control")}
+    headers = responses[200]["headers"] | caching
     unchanged = {"description": "The body matches If-None-Match.", "headers": headers}
     return {**responses, 200: {**responses[200], "headers": headers}, 304: unchanged}
 
@@ -212,8 +209,7 @@ def document(app: FastAPI) -> dict[str, Any]:
 
 
 def _restore_examples(made: dict[str, Any]) -> None:
-    """Restores the null values that FastAPI drops from examples, because a null is meaningful in an
-    example."""
+    """Restores the null values that FastAPI drops from examples, where they are meaningful."""
     for name, schema in made["components"]["schemas"].items():
         if name in EXAMPLES:
             schema["example"] = EXAMPLES[name]
@@ -229,11 +225,10 @@ def _restore_examples(made: dict[str, Any]) -> None:
 def _restore_request_examples(made: dict[str, Any], app: FastAPI) -> None:
     """Does the same for the request bodies that routes describe themselves."""
     for route in iter_route_contexts(app.routes):
-        contents = (
-            (route.openapi_extra or {}).get("requestBody", {}).get("content", {})
-            if route.include_in_schema
-            else {}
-        )
+        if not route.include_in_schema:
+            continue
+        extra = route.openapi_extra or {}
+        contents = extra.get("requestBody", {}).get("content", {})
         for (media_type, content), method in product(contents.items(), route.methods or ()):
             if "example" in content["schema"]:
                 body = made["paths"][route.path_format][method.lower()]["requestBody"]

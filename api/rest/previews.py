@@ -10,7 +10,7 @@ from api.problems import problem
 from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.repositories import Permanent
+from api.rest.repository_writes import Permanent
 from api.rest.router import RestRouter
 from node.access.records import SYSTEM
 from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSet, SweepPreview

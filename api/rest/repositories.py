@@ -1,62 +1,37 @@
-"""``/repos``: creates, lists, shows and deletes repositories, collects their garbage, and shows
-their refs, replicas and history.
+"""``/repos``: lists and shows repositories, with their refs, replicas and history.
 
-A thin layer: it checks the request, calls the ``Service``, and translates the result into HTTP.
 Every read of one repository begins with ``Reads.read``, which provides the requested consistency.
-The list of repositories is always a ``local`` read.
+The list of repositories is always a ``local`` read. The writes are in ``repository_writes.py``.
 """
 
 import asyncio
 from dataclasses import replace
-from typing import Annotated, Literal
 
-import msgspec
-from fastapi import Query, Request, Response
+from fastapi import Request, Response
 
 from api.authorization import by, client_of, is_admin, visitor
-from api.freshness import (
-    CONSISTENCY_HEADER,
-    DIGEST_HEADER,
-    VERSION_HEADER,
-    Freshness,
-    position_headers,
-)
+from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER, Freshness
 from api.incomplete import Incomplete, require_complete
 from api.problems import problem
-from api.rest.answers import TaggedRoute, answer, at, link_next, read_headers
-from api.rest.bodies import read_json
+from api.rest.answers import TaggedRoute, answer, link_next, read_headers
 from api.rest.histories import history_page
-from api.rest.idempotency import Content, KeyMemory, check_outcome
-from api.rest.openapi import (
-    BODY_PROBLEMS,
-    FRESHNESS_PROBLEMS,
-    READ_PROBLEMS,
-    WRITE_PROBLEMS,
-    Responses,
-    documented,
-)
-from api.rest.outcomes import committed, note, noted, unconfirmed
+from api.rest.openapi import FRESHNESS_PROBLEMS, READ_PROBLEMS, Responses, documented
 from api.rest.parameters import (
-    REPO_ID_NOT,
-    REPO_ID_PATTERN,
     Cursor,
     Fresh,
     HistoryLimit,
-    KeyHeader,
     Limit,
     Name,
     Owner,
     Since,
-    key_of,
     read_cursor,
     write_cursor,
 )
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
-from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right, Who, right_of
 from node.answers.history import HistoryAnswer
-from node.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
 from node.answers.repositories import (
     Listed,
     PushLimits,
@@ -68,148 +43,24 @@ from node.answers.repositories import (
     RepositoryPage,
     SweepState,
 )
-from node.catalog.repositories import requested_name
 from node.config import Config
 from node.facade import Service
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import RefName, RepoId
-from node.protocol.model.names import (
-    RESTORE_KEY_PREFIX,
-    RepositoryName,
-    check_repo_id,
-    check_writable_ref,
-)
-from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RepositoryName, check_repo_id
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
-from node.service.repositories.fork import Forked
 
 LISTS_MAX = 4
 """How many lists are built concurrently.
 For a caller with few rights, the node has to scan all repositories."""
 
 
-Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
-
-
-class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    repo_id: str
-    head: str | None = None
-    parent: str | None = msgspec.field(default=None, name="from")
-    home: str | None = None
-    object_format: str | None = None
-
-
-class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    head: str
-
-
-class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    now: bool = False
-    delete_orphans: bool | msgspec.UnsetType = msgspec.UNSET
-
-
-CREATE_BODY = {
-    "title": "CreateRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["repo_id"],
-    "properties": {
-        "repo_id": {
-            "type": "string",
-            "pattern": REPO_ID_PATTERN,
-            "not": REPO_ID_NOT,
-            "maxLength": 129,
-            "description": (
-                "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
-                "'_' or '-', without '..', and not ending in .git, .lock or a dot. From cluster "
-                "level 2, the name may also begin with '.' or '_'. Names are case-insensitive."
-            ),
-        },
-        "head": {
-            "anyOf": [
-                {"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024},
-                {"type": "null"},
-            ],
-            "description": "The default branch. If omitted, it is refs/heads/main.",
-        },
-        "object_format": {
-            "anyOf": [
-                {"type": "string", "enum": [each.value for each in ObjectFormat]},
-                {"type": "null"},
-            ],
-            "description": (
-                "The hash function that names its objects. If omitted, the first push decides. "
-                "sha256 needs cluster level 3."
-            ),
-        },
-        "from": {
-            "anyOf": [
-                {
-                    "type": "string",
-                    "pattern": REPO_ID_PATTERN,
-                    "not": REPO_ID_NOT,
-                    "maxLength": 129,
-                },
-                {"type": "null"},
-            ],
-            "description": (
-                "The repository to fork, on which the caller needs write. "
-                "Cannot be combined with head."
-            ),
-        },
-    },
-    "example": {"repo_id": "alice/project"},
-}
-
-EDIT_BODY = {
-    "title": "EditRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "required": ["head"],
-    "properties": {
-        "head": {
-            "type": "string",
-            "pattern": "^refs/heads/.",
-            "maxLength": 1024,
-            "description": "The new default branch.",
-        }
-    },
-    "example": {"head": "refs/heads/develop"},
-}
-
-SWEEP_BODY = {
-    "title": "SweepRepository",
-    "type": "object",
-    "additionalProperties": False,
-    "properties": {
-        "now": {
-            "type": "boolean",
-            "description": (
-                "Keep only what refs reach now, not what they reached within sweep_days."
-            ),
-        },
-        "delete_orphans": {
-            "type": "boolean",
-            "description": (
-                "Also delete the large files to which the repository has no pointer, "
-                "although other repositories may use them through lfs.url. "
-                "The default is the value of now."
-            ),
-        },
-    },
-    "example": {"now": False},
-}
-
-
 class RepositoryRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self._keys = KeyMemory()
         self._listing = asyncio.Semaphore(LISTS_MAX)
         self._ref_pages = RefPages()
         self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
@@ -221,230 +72,25 @@ class RepositoryRoutes:
         absent = ("bad-name", "repository-absent")
         position = (VERSION_HEADER, DIGEST_HEADER)
 
-        def write(model: type, *problems: str, status: int = 200) -> Responses:
-            return documented(
-                {status: model, 202: Unsettled},
-                (*problems, *WRITE_PROBLEMS),
-                headers={status: position},
-            )
-
         def read(model: type, *problems: str) -> Responses:
             headers = {200: (*position, CONSISTENCY_HEADER, "Link")}
             return documented(
                 {200: model}, (*absent, *problems, *FRESHNESS_PROBLEMS), headers=headers
             )
 
-        refusals = (
-            "bad-name",
-            "repository-exists",
-            "repository-absent",
-            "repository-incomplete",
-            "quota-exceeded",
-        )
-        created = write(Created, *refusals, "read-unavailable", *BODY_PROBLEMS, status=201)
         page = documented(
             {200: RepositoryPage}, READ_PROBLEMS, headers={200: (CONSISTENCY_HEADER, "Link")}
         )
-        marked = write(Marked, *absent, "read-unavailable", *BODY_PROBLEMS)
         refs = read(RefPage, "repository-incomplete")
-        add("POST", "/repos", self.create, "createRepository", created, body=CREATE_BODY)
-        add(
-            "GET",
-            "/repos",
-            self.index,
-            "listRepositories",
-            page,
-            query=["cursor", "limit", "owner"],
-        )
-        add(
-            "DELETE",
-            one,
-            self.delete,
-            "deleteRepository",
-            write(Deleted, *absent, "key-reused"),
-            query=["permanent"],
-        )
-        add(
-            "PATCH",
-            one,
-            self.edit,
-            "editRepository",
-            write(Edited, *absent, "read-unavailable", *BODY_PROBLEMS),
-            body=EDIT_BODY,
-        )
-        add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
+        history = read(HistoryAnswer)
+        paging = ["cursor", "limit"]
+
+        add("GET", "/repos", self.index, "listRepositories", page, query=[*paging, "owner"])
         add("GET", one, self.show, "showRepository", read(Repository))
-        add(
-            "GET",
-            f"{one}/refs",
-            self.refs,
-            "listRefs",
-            refs,
-            query=["cursor", "limit", "incomplete"],
-        )
+        add("GET", f"{one}/refs", self.refs, "listRefs", refs, query=[*paging, "incomplete"])
         add("GET", f"{one}/replicas", self.replicas, "listReplicas", read(Replicas))
         add("GET", f"{one}/sweep", self.show_sweep, "showSweep", read(SweepState))
-        add(
-            "GET",
-            f"{one}/history",
-            self.history,
-            "listHistory",
-            read(HistoryAnswer),
-            query=["since", "limit"],
-        )
-
-    # ------------------------------------------------------------ writes
-
-    async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
-        """Create a repository, or a fork if ``from`` is given.
-        Responds once a quorum of nodes has it on disk."""
-        key = key_of(request)
-        asked = await read_json(request, CreateRepository, self._config)
-        restoring = (key or "").startswith(RESTORE_KEY_PREFIX) and is_admin(
-            self._service.access, request
-        )
-        name = (
-            RepositoryName.parse(asked.repo_id) if restoring else RepositoryName.new(asked.repo_id)
-        )
-        head = None if asked.head is None else _branch(asked.head)
-        object_format = None if asked.object_format is None else _object_format(asked.object_format)
-        content = Content(ChangeKind.CREATE, name.key, head, object_format or ObjectFormat.SHA1)
-        self._keys.check(_of(request, key), content)
-        forked = None
-        if asked.parent is None:
-            try:
-                outcome = await self._service.names.create(
-                    name,
-                    by=by(request),
-                    head=head,
-                    key=key,
-                    home=asked.home or "",
-                    object_format=object_format,
-                )
-            except RecordRefused as error:
-                raise problem("invalid-request", str(error)) from error
-        elif object_format is not None:
-            raise problem(
-                "invalid-request",
-                "A fork has the object format of its parent: omit the object_format field.",
-            )
-        elif asked.home is not None:
-            raise problem(
-                "invalid-request",
-                "A fork inherits the home region of its parent: omit the home field.",
-            )
-        elif head is None:
-            forked = await self._service.forks.fork(
-                RepositoryName.parse(asked.parent), name, by=by(request), key=key
-            )
-            outcome = forked.outcome
-        else:
-            raise problem(
-                "invalid-request",
-                "A fork inherits the default branch of its parent: omit the head field.",
-            )
-        note(request, outcome)
-        check_outcome(None if forked else key, content, outcome)
-        match outcome.kind:
-            case OutcomeKind.COMMITTED:
-                parent = _parent(forked, self._shown(forked.parent)) if forked else None
-                shown = Created(
-                    **committed(name, outcome, self._config.me),
-                    **noted(outcome),
-                    created=True,
-                    parent=parent,
-                )
-                if parent is None:
-                    del shown["parent"]
-                return answer(shown, 201, _version(outcome))
-            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
-                return unconfirmed(name, outcome)
-            case OutcomeKind.REJECTED:
-                raise problem(
-                    "repository-exists",
-                    f"{name} cannot be created: {outcome.reason}. Names are case-insensitive.",
-                    repo_id=str(name),
-                )
-
-    async def delete(
-        self,
-        request: Request,
-        name: Name,
-        idempotency_key: KeyHeader = None,
-        permanent: Permanent = "false",
-    ) -> Response:
-        """Move a repository to the trash.
-        If the cluster has no trash, its refs are deleted and only its history is kept."""
-        key = key_of(request)
-        content = Content(ChangeKind.DELETE, requested_name(name).key)
-        self._keys.check(_of(request, key), content)
-        outcome = await self._service.names.delete(
-            name, by=by(request), key=key, permanent=permanent == "true"
-        )
-        note(request, outcome)
-        check_outcome(key, content, outcome)
-        match outcome.kind:
-            case OutcomeKind.COMMITTED:
-                listing = self._service.access.state.lists.get(name.key)
-                until = at(listing.until_ms) if listing and listing.state == "trash" else None
-                shown = Deleted(
-                    **committed(name, outcome, self._config.me),
-                    deleted=True,
-                    expires_at=until,
-                    **noted(outcome),
-                )
-                if until is None:
-                    del shown["expires_at"]
-                return answer(shown, 200, _version(outcome))
-            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
-                return unconfirmed(name, outcome)
-            case OutcomeKind.REJECTED:
-                raise problem("repository-absent", repo_id=str(name))
-
-    async def edit(self, request: Request, name: Name) -> Response:
-        """Change the default branch. Rights and all other settings are at ``/access``."""
-        head = _branch((await read_json(request, EditRepository, self._config)).head)
-        outcome = await self._service.pushes.set_head(name, head, by=by(request))
-        note(request, outcome)
-        match outcome.kind:
-            case OutcomeKind.COMMITTED:
-                return answer(
-                    Edited(**committed(name, outcome, self._config.me), head=head),
-                    200,
-                    _version(outcome),
-                )
-            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
-                return unconfirmed(name, outcome)
-            case OutcomeKind.REJECTED:
-                raise problem("invalid-request", f"{name} was not changed: {outcome.reason}.")
-
-    async def sweep(self, request: Request, name: Name) -> Response:
-        """Start removing unreachable objects. Pushes continue meanwhile.
-        ``GET`` on this path shows whether it has finished."""
-        asked = await read_json(request, SweepRepository, self._config)
-        refusal = self._service.sweeps.refuses_keeping()
-        if refusal and asked.delete_orphans is False:
-            raise problem("invalid-request", f"{name} was not swept: {refusal}.")
-        orphans = asked.now if asked.delete_orphans is msgspec.UNSET else asked.delete_orphans
-        outcome = await self._service.sweeps.start(
-            name, by=by(request), now=asked.now, orphans=orphans
-        )
-        note(request, outcome)
-        match outcome.kind:
-            case OutcomeKind.COMMITTED:
-                assert outcome.change is not None
-                keeps_from = outcome.change.requests[0].keeps_from
-                return answer(
-                    Marked(**committed(name, outcome, self._config.me), keeps_from=keeps_from),
-                    200,
-                    _version(outcome),
-                )
-            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
-                return unconfirmed(name, outcome)
-            case OutcomeKind.REJECTED:
-                raise problem("invalid-request", f"{name} was not swept: {outcome.reason}.")
-
-    # ------------------------------------------------------------ reads
+        add("GET", f"{one}/history", self.history, "listHistory", history, query=["since", "limit"])
 
     def _shown(self, register: Register) -> str:
         return self._service.access.state.lists.shown(register)
@@ -467,6 +113,7 @@ class RepositoryRoutes:
         prefix = f"{self._service.access.state.present_owner(owner.lower())}/" if owner else ""
         async with self._listing:
             found = await self._readable(who, after, limit + 1, prefix)
+
         shown = [_listed(register) for register in found[:limit]]
         following = write_cursor(found[limit - 1].name.lower()) if len(found) > limit else None
         headers = read_headers(None, Consistency.LOCAL)
@@ -541,6 +188,7 @@ class RepositoryRoutes:
         register = await self._read(request, name, fresh)
         if not incomplete:
             require_complete(register)
+
         names = await self._ref_pages.names_after(register, after, limit + 1)
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
         headers = read_headers(register, fresh.consistency)
@@ -585,15 +233,14 @@ class RepositoryRoutes:
         """Show the repository's size, and whether a sweep of unreachable objects is running."""
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs
+        done_packs = register.needs(register.marked).packs if register.marked_packs else ()
         shown = SweepState(
             repo_id=self._shown(register),
             marked=register.marked,
             running=bool(register.marked_packs),
             packs=len(packs),
             size=sum(map(size_of, packs)),
-            done_bytes=sum(map(size_of, register.needs(register.marked).packs))
-            if register.marked_packs
-            else 0,
+            done_bytes=sum(map(size_of, done_packs)),
             large_files=len(register.files),
             can_keep_orphans=not self._service.sweeps.refuses_keeping(),
         )
@@ -612,63 +259,19 @@ class RepositoryRoutes:
     ) -> Response:
         """Committed changes with their certificates, oldest first."""
         register = await self._read(request, name, fresh)
+        earlier = is_admin(self._service.access, request)
+        found = await self._service.inspector.history(name, since, limit, earlier=earlier)
         # The journal may be one change ahead of the applied state, so omit changes newer than the
         # version in the response.
-        entries = [
-            entry
-            for entry in await self._service.inspector.history(
-                name, since, limit, earlier=is_admin(self._service.access, request)
-            )
-            if entry.change.position.version <= register.position.version
-        ]
-        shown = await asyncio.to_thread(
-            history_page, replace(register, name=self._shown(register)), entries
-        )
+        version = register.position.version
+        entries = [entry for entry in found if entry.change.position.version <= version]
+
+        named = replace(register, name=self._shown(register))
+        shown = await asyncio.to_thread(history_page, named, entries)
         headers = read_headers(register, fresh.consistency)
         if shown["next"] is not None:
             headers |= link_next(request, since=shown["next"], limit=limit)
         return answer(shown, headers=headers)
-
-
-def _of(request: Request, key: str | None) -> str | None:
-    """Scopes an idempotency key to its client, so that the keys of different clients never
-    collide."""
-    return key and f"{request.state.who.holder} {key}"
-
-
-def _object_format(name: str) -> ObjectFormat:
-    try:
-        return ObjectFormat.parse(name)
-    except ValueError as error:
-        raise problem("invalid-request", f"The repository was not created: {error}.") from error
-
-
-def _branch(text: str) -> RefName:
-    head = check_writable_ref(text)
-    if not head.startswith("refs/heads/"):
-        raise problem(
-            "invalid-request", "Invalid head: must be a full branch name, such as refs/heads/main."
-        )
-    return head
-
-
-def _parent(forked: Forked, name: str) -> Parent:
-    parent = forked.parent
-    branches, tags = (
-        sum(ref.startswith(kind) for ref in parent.refs) for kind in ("refs/heads/", "refs/tags/")
-    )
-    return Parent(
-        repo_id=name,
-        version=parent.position.version,
-        branches=branches,
-        tags=tags,
-        large_files=len(parent.files),
-        copied_bytes=forked.copied_bytes,
-    )
-
-
-def _version(outcome: Outcome) -> dict[str, str]:
-    return position_headers(outcome.position)
 
 
 def _listed(register: Register) -> Listed:

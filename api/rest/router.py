@@ -26,6 +26,10 @@ class RestRouter(APIRouter):
         """``responses`` comes from ``documented``, and its lowest status means success. ``body`` is
         the JSON schema of the request. FastAPI cannot infer it, because msgspec decodes the
         body."""
+        extra = None
+        if body:
+            content = {"application/json": {"schema": body}}
+            extra = {"requestBody": {"required": True, "content": content}}
         self.add_api_route(
             path,
             endpoint,
@@ -33,10 +37,6 @@ class RestRouter(APIRouter):
             operation_id=operation,
             status_code=min(map(int, responses)),
             dependencies=[Depends(only(*query))],
-            openapi_extra={
-                "requestBody": {"required": True, "content": {"application/json": {"schema": body}}}
-            }
-            if body
-            else None,
+            openapi_extra=extra,
             responses=responses,
         )

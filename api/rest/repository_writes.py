@@ -1,0 +1,368 @@
+"""``/repos``: creates, forks, edits and deletes repositories, and collects their garbage.
+
+A thin layer: it checks the request, calls the ``Service``, and translates the outcome into HTTP.
+The reads are in ``repositories.py``.
+"""
+
+from typing import Annotated, Literal
+
+import msgspec
+from fastapi import Query, Request, Response
+
+from api.authorization import by, is_admin
+from api.freshness import DIGEST_HEADER, VERSION_HEADER, position_headers
+from api.problems import problem
+from api.rest.answers import TaggedRoute, answer, at
+from api.rest.bodies import read_json
+from api.rest.idempotency import Content, KeyMemory, check_outcome
+from api.rest.openapi import BODY_PROBLEMS, WRITE_PROBLEMS, Responses, documented
+from api.rest.outcomes import committed, note, noted, unconfirmed
+from api.rest.parameters import REPO_ID_NOT, REPO_ID_PATTERN, KeyHeader, Name, key_of
+from api.rest.router import RestRouter
+from node.access.records import RecordRefused
+from node.answers.outcomes import Created, Deleted, Edited, Marked, Parent, Unsettled
+from node.catalog.repositories import requested_name
+from node.config import Config
+from node.facade import Service
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import RefName
+from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_writable_ref
+from node.protocol.model.object_format import ObjectFormat
+from node.service.repositories.fork import Forked
+
+Permanent = Annotated[Literal["true", "false"], Query(description="Bypass the trash.")]
+
+
+class CreateRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    repo_id: str
+    head: str | None = None
+    parent: str | None = msgspec.field(default=None, name="from")
+    home: str | None = None
+    object_format: str | None = None
+
+
+class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    head: str
+
+
+class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    now: bool = False
+    delete_orphans: bool | msgspec.UnsetType = msgspec.UNSET
+
+
+CREATE_BODY = {
+    "title": "CreateRepository",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["repo_id"],
+    "properties": {
+        "repo_id": {
+            "type": "string",
+            "pattern": REPO_ID_PATTERN,
+            "not": REPO_ID_NOT,
+            "maxLength": 129,
+            "description": (
+                "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
+                "'_' or '-', without '..', and not ending in .git, .lock or a dot. From cluster "
+                "level 2, the name may also begin with '.' or '_'. Names are case-insensitive."
+            ),
+        },
+        "head": {
+            "anyOf": [
+                {"type": "string", "pattern": "^refs/heads/.", "maxLength": 1024},
+                {"type": "null"},
+            ],
+            "description": "The default branch. If omitted, it is refs/heads/main.",
+        },
+        "object_format": {
+            "anyOf": [
+                {"type": "string", "enum": [each.value for each in ObjectFormat]},
+                {"type": "null"},
+            ],
+            "description": (
+                "The hash function that names its objects. If omitted, the first push decides. "
+                "sha256 needs cluster level 3."
+            ),
+        },
+        "from": {
+            "anyOf": [
+                {
+                    "type": "string",
+                    "pattern": REPO_ID_PATTERN,
+                    "not": REPO_ID_NOT,
+                    "maxLength": 129,
+                },
+                {"type": "null"},
+            ],
+            "description": (
+                "The repository to fork, on which the caller needs write. "
+                "Cannot be combined with head."
+            ),
+        },
+    },
+    "example": {"repo_id": "alice/project"},
+}
+
+EDIT_BODY = {
+    "title": "EditRepository",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["head"],
+    "properties": {
+        "head": {
+            "type": "string",
+            "pattern": "^refs/heads/.",
+            "maxLength": 1024,
+            "description": "The new default branch.",
+        }
+    },
+    "example": {"head": "refs/heads/develop"},
+}
+
+SWEEP_BODY = {
+    "title": "SweepRepository",
+    "type": "object",
+    "additionalProperties": False,
+    "properties": {
+        "now": {
+            "type": "boolean",
+            "description": (
+                "Keep only what refs reach now, not what they reached within sweep_days."
+            ),
+        },
+        "delete_orphans": {
+            "type": "boolean",
+            "description": (
+                "Also delete the large files to which the repository has no pointer, "
+                "although other repositories may use them through lfs.url. "
+                "The default is the value of now."
+            ),
+        },
+    },
+    "example": {"now": False},
+}
+
+
+class RepositoryWriteRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self._keys = KeyMemory()
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self._add_routes()
+
+    def _add_routes(self) -> None:
+        add = self.router.add
+        one = "/repos/{owner}/{repo}"
+        absent = ("bad-name", "repository-absent")
+        position = (VERSION_HEADER, DIGEST_HEADER)
+
+        def write(model: type, *problems: str, status: int = 200) -> Responses:
+            return documented(
+                {status: model, 202: Unsettled},
+                (*problems, *WRITE_PROBLEMS),
+                headers={status: position},
+            )
+
+        refusals = (
+            "bad-name",
+            "repository-exists",
+            "repository-absent",
+            "repository-incomplete",
+            "quota-exceeded",
+        )
+        created = write(Created, *refusals, "read-unavailable", *BODY_PROBLEMS, status=201)
+        deleted = write(Deleted, *absent, "key-reused")
+        edited = write(Edited, *absent, "read-unavailable", *BODY_PROBLEMS)
+        marked = write(Marked, *absent, "read-unavailable", *BODY_PROBLEMS)
+
+        add("POST", "/repos", self.create, "createRepository", created, body=CREATE_BODY)
+        add("DELETE", one, self.delete, "deleteRepository", deleted, query=["permanent"])
+        add("PATCH", one, self.edit, "editRepository", edited, body=EDIT_BODY)
+        add("POST", f"{one}/sweep", self.sweep, "sweepRepository", marked, body=SWEEP_BODY)
+
+    async def create(self, request: Request, idempotency_key: KeyHeader = None) -> Response:
+        """Create a repository, or a fork if ``from`` is given.
+        Responds once a quorum of nodes has it on disk."""
+        key = key_of(request)
+        asked = await read_json(request, CreateRepository, self._config)
+        has_restore_key = (key or "").startswith(RESTORE_KEY_PREFIX)
+        if has_restore_key and is_admin(self._service.access, request):
+            name = RepositoryName.parse(asked.repo_id)
+        else:
+            name = RepositoryName.new(asked.repo_id)
+        head = None if asked.head is None else _branch(asked.head)
+        object_format = None if asked.object_format is None else _object_format(asked.object_format)
+        content = Content(ChangeKind.CREATE, name.key, head, object_format or ObjectFormat.SHA1)
+        self._keys.check(_scoped_key(request, key), content)
+
+        forked = None
+        if asked.parent is None:
+            try:
+                outcome = await self._service.names.create(
+                    name,
+                    by=by(request),
+                    head=head,
+                    key=key,
+                    home=asked.home or "",
+                    object_format=object_format,
+                )
+            except RecordRefused as error:
+                raise problem("invalid-request", str(error)) from error
+        else:
+            _refuse_inherited_fields(asked)
+            parent_name = RepositoryName.parse(asked.parent)
+            forked = await self._service.forks.fork(parent_name, name, by=by(request), key=key)
+            outcome = forked.outcome
+
+        note(request, outcome)
+        check_outcome(None if forked else key, content, outcome)
+        match outcome.kind:
+            case OutcomeKind.COMMITTED:
+                lists = self._service.access.state.lists
+                parent = _parent(forked, lists.shown(forked.parent)) if forked else None
+                shown = Created(
+                    **committed(name, outcome, self._config.me),
+                    **noted(outcome),
+                    created=True,
+                    parent=parent,
+                )
+                if parent is None:
+                    del shown["parent"]
+                return answer(shown, 201, _version(outcome))
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
+            case OutcomeKind.REJECTED:
+                raise problem(
+                    "repository-exists",
+                    f"{name} cannot be created: {outcome.reason}. Names are case-insensitive.",
+                    repo_id=str(name),
+                )
+
+    async def delete(
+        self,
+        request: Request,
+        name: Name,
+        idempotency_key: KeyHeader = None,
+        permanent: Permanent = "false",
+    ) -> Response:
+        """Move a repository to the trash.
+        If the cluster has no trash, its refs are deleted and only its history is kept."""
+        key = key_of(request)
+        content = Content(ChangeKind.DELETE, requested_name(name).key)
+        self._keys.check(_scoped_key(request, key), content)
+        outcome = await self._service.names.delete(
+            name, by=by(request), key=key, permanent=permanent == "true"
+        )
+        note(request, outcome)
+        check_outcome(key, content, outcome)
+        match outcome.kind:
+            case OutcomeKind.COMMITTED:
+                listing = self._service.access.state.lists.get(name.key)
+                until = at(listing.until_ms) if listing and listing.state == "trash" else None
+                shown = Deleted(
+                    **committed(name, outcome, self._config.me),
+                    deleted=True,
+                    expires_at=until,
+                    **noted(outcome),
+                )
+                if until is None:
+                    del shown["expires_at"]
+                return answer(shown, 200, _version(outcome))
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
+            case OutcomeKind.REJECTED:
+                raise problem("repository-absent", repo_id=str(name))
+
+    async def edit(self, request: Request, name: Name) -> Response:
+        """Change the default branch. Rights and all other settings are at ``/access``."""
+        asked = await read_json(request, EditRepository, self._config)
+        head = _branch(asked.head)
+        outcome = await self._service.pushes.set_head(name, head, by=by(request))
+        note(request, outcome)
+        match outcome.kind:
+            case OutcomeKind.COMMITTED:
+                shown = Edited(**committed(name, outcome, self._config.me), head=head)
+                return answer(shown, 200, _version(outcome))
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
+            case OutcomeKind.REJECTED:
+                raise problem("invalid-request", f"{name} was not changed: {outcome.reason}.")
+
+    async def sweep(self, request: Request, name: Name) -> Response:
+        """Start removing unreachable objects. Pushes continue meanwhile.
+        ``GET`` on this path shows whether it has finished."""
+        asked = await read_json(request, SweepRepository, self._config)
+        refusal = self._service.sweeps.refuses_keeping()
+        if refusal and asked.delete_orphans is False:
+            raise problem("invalid-request", f"{name} was not swept: {refusal}.")
+        orphans = asked.now if asked.delete_orphans is msgspec.UNSET else asked.delete_orphans
+        outcome = await self._service.sweeps.start(
+            name, by=by(request), now=asked.now, orphans=orphans
+        )
+        note(request, outcome)
+        match outcome.kind:
+            case OutcomeKind.COMMITTED:
+                assert outcome.change is not None
+                keeps_from = outcome.change.requests[0].keeps_from
+                shown = Marked(**committed(name, outcome, self._config.me), keeps_from=keeps_from)
+                return answer(shown, 200, _version(outcome))
+            case OutcomeKind.UNKNOWN | OutcomeKind.ABORTED:
+                return unconfirmed(name, outcome)
+            case OutcomeKind.REJECTED:
+                raise problem("invalid-request", f"{name} was not swept: {outcome.reason}.")
+
+
+def _scoped_key(request: Request, key: str | None) -> str | None:
+    """Scopes an idempotency key to its client, so that different clients' keys never collide."""
+    return key and f"{request.state.who.holder} {key}"
+
+
+def _refuse_inherited_fields(fork: CreateRepository) -> None:
+    if fork.object_format is not None:
+        raise problem(
+            "invalid-request",
+            "A fork has the object format of its parent: omit the object_format field.",
+        )
+    if fork.home is not None:
+        raise problem(
+            "invalid-request", "A fork inherits the home region of its parent: omit the home field."
+        )
+    if fork.head is not None:
+        raise problem(
+            "invalid-request",
+            "A fork inherits the default branch of its parent: omit the head field.",
+        )
+
+
+def _object_format(name: str) -> ObjectFormat:
+    try:
+        return ObjectFormat.parse(name)
+    except ValueError as error:
+        raise problem("invalid-request", f"The repository was not created: {error}.") from error
+
+
+def _branch(text: str) -> RefName:
+    head = check_writable_ref(text)
+    if not head.startswith("refs/heads/"):
+        raise problem(
+            "invalid-request", "Invalid head: must be a full branch name, such as refs/heads/main."
+        )
+    return head
+
+
+def _parent(forked: Forked, name: str) -> Parent:
+    parent = forked.parent
+    return Parent(
+        repo_id=name,
+        version=parent.position.version,
+        branches=sum(ref.startswith("refs/heads/") for ref in parent.refs),
+        tags=sum(ref.startswith("refs/tags/") for ref in parent.refs),
+        large_files=len(parent.files),
+        copied_bytes=forked.copied_bytes,
+    )
+
+
+def _version(outcome: Outcome) -> dict[str, str]:
+    return position_headers(outcome.position)
