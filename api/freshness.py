@@ -2,7 +2,7 @@
 response headers.
 
     X-Gitquorum-Consistency: linearizable | bounded=10 | local     the default is the node's setting
-    X-Gitquorum-Min-Version: 42                                    "I have seen version 42 already": serve nothing older
+    X-Gitquorum-Min-Version: 42                                    serve nothing before version 42
 
 An invalid value is refused (400). It is never replaced by the default, because the client would
 then rely on a guarantee that the node did not give.

@@ -331,7 +331,10 @@ def problem(
 def shown_code(code: str | Unset | None, text: str = "") -> str:
     """Returns the ``code`` field of an answer.
     Give ``text`` only if an older node may have written it without a code."""
-    return code or (reason.value if (reason := received(code, text)) else "")
+    if code:
+        return code
+    reason = received(code, text)
+    return reason.value if reason else ""
 
 
 def code_field(code: str | Unset) -> dict[str, Any]:

@@ -83,7 +83,8 @@ class RequestLogEntry:
         """Records the result, unless it is already set.
         So a disconnect after a refusal still counts as a refusal."""
         if self.result is None:
-            self.result, self.reason = result, reason[:DETAIL_LENGTH_MAX]
+            self.result = result
+            self.reason = reason[:DETAIL_LENGTH_MAX]
 
     def refuse(self, problem: Problem) -> None:
         """Records a problem. ``version-not-reached`` counts as a client error.
@@ -104,15 +105,12 @@ class RequestLogEntry:
 def log_entry_of(scope: Scope) -> RequestLogEntry:
     """Returns the entry that ``RequestMiddleware`` attached to the request, or a throwaway one if
     there is none."""
-    log_entry: RequestLogEntry = scope.get("state", {}).get("log_entry") or RequestLogEntry(
-        request_id_of(scope["headers"])
-    )
-    return log_entry
+    log_entry: RequestLogEntry | None = scope.get("state", {}).get("log_entry")
+    return log_entry or RequestLogEntry(request_id_of(scope["headers"]))
 
 
 def client_address(scope: Scope) -> str:
-    """Returns the client's IP address, also if the request came through a trusted proxy or another
-    node."""
+    """Returns the client's IP address, even behind a trusted proxy or another node."""
     return str(scope["client"][0]) if scope.get("client") else ""
 
 
@@ -141,27 +139,20 @@ class RequestLog:
             return  # git always tries without credentials first
         if (status == 401 or log_entry.sign_in_failed) and route != "peer":
             self.sign_in_failed(client_address(scope), route=route, **_about(log_entry))
-        result = log_entry.result or (
-            "left"
-            if not status
-            else "ok"
-            if status < 400
-            else "refused"
-            if status < 500
-            else "failed"
-        )
-        if (
-            log_entry.access
-            and log_entry.sent_bytes
-            and log_entry.access.get("kind") not in _WITHOUT_CONTENT
-        ):
+
+        result = log_entry.result or _result_of(status)
+        has_content = log_entry.access.get("kind") not in _WITHOUT_CONTENT
+        if log_entry.access and log_entry.sent_bytes and has_content:
             log.info("download", **log_entry.access, sent_bytes=log_entry.sent_bytes, told=result)
+
         seconds = (log_entry.answered_at or monotonic()) - log_entry.began_at
         self.counts[route, result] += 1
         if route in TIMED and log_entry.answered_at:
             self.seconds[route].add(seconds)
-        if (self._debug or result != "ok" or seconds >= SLOW_S) and route not in UNLOGGED:
+        is_notable = self._debug or result != "ok" or seconds >= SLOW_S
+        if is_notable and route not in UNLOGGED:
             self._log(log_entry, result, seconds, client_address(scope))
+
         if self._link is not None and log_entry.transaction:
             given = [value for name, value in scope["headers"] if name == b"traceparent"]
             if len(given) == 1:
@@ -197,6 +188,14 @@ class RequestLog:
             log.debug("request", **line)
         elif self._refusals.admits():
             log.info("request", **line)
+
+
+def _result_of(status: int) -> RequestResult:
+    if not status:
+        return "left"
+    if status < 400:
+        return "ok"
+    return "refused" if status < 500 else "failed"
 
 
 def _about(log_entry: RequestLogEntry) -> dict[str, str]:

@@ -60,8 +60,12 @@ _HOP_BY_HOP = frozenset(
         b"expect",
         b"host",
         b"date",
+        b"x-request-id",
+        CONTEXT_HEADER.encode(),
+        SIGNATURE_HEADER.encode(),
+        OFFER_HEADER.encode(),
     )
-) | {b"x-request-id", CONTEXT_HEADER.encode(), SIGNATURE_HEADER.encode(), OFFER_HEADER.encode()}
+)
 _PRINTABLE = bytes(range(0x21, 0x7F)).replace(b"#", b"")
 _IN_A_PATH = "/:@!$&'()*+,;=\\"
 """The characters that stay unescaped in a forwarded path.
@@ -72,8 +76,7 @@ _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
 class _Context(msgspec.Struct, frozen=True):
-    """The parts of a client's request that would be lost in forwarding, and are therefore sent
-    separately."""
+    """The parts of a client's request that are sent separately, as forwarding would lose them."""
 
     method: str
     scheme: str
@@ -108,6 +111,7 @@ class HttpForwarding:
             request = scope.get("forwarded") or RoutedRequest(self._upstream.routing, stays=stays)
             if request.repository is not None:
                 await self._upstream.consider(scope, request.repository)
+
             body = _Body(receive)
             try:
                 with request:
@@ -124,7 +128,9 @@ class HttpForwarding:
                         f"The request body must be at most {KEPT_BYTES_MAX} bytes.",
                     ) from None
                 to = elsewhere.with_traceback(None)
-            failure = await _Relay(self._upstream, self._config, scope, body, send).run(to)
+
+            relay = _Relay(self._upstream, self._config, scope, body, send)
+            failure = await relay.run(to)
             if failure:
                 # This node serves the request itself, unless it turns out to have no copy.
                 if to.stand_ins:
@@ -143,6 +149,7 @@ class HttpForwarding:
         request.repository = context.repository
         request.consistency = context.consistency
         request.unchecked = context.unchecked
+
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
@@ -157,14 +164,10 @@ class HttpForwarding:
 
         async def send_answer(message: Message) -> None:
             nonlocal answered
-            if (
-                message["type"] == "http.response.start"
-                and message["status"] != HTTPStatus.MISDIRECTED_REQUEST
-            ):
-                message = {
-                    **message,
-                    "headers": [*message["headers"], (SIGNATURE_HEADER.encode(), b"accepted")],
-                }
+            starts = message["type"] == "http.response.start"
+            if starts and message["status"] != HTTPStatus.MISDIRECTED_REQUEST:
+                accepted = (SIGNATURE_HEADER.encode(), b"accepted")
+                message = {**message, "headers": [*message["headers"], accepted]}
             answered = True
             await send(message)
 
@@ -198,7 +201,10 @@ async def _read_unless_degraded(
 
     def check() -> None:
         nonlocal elsewhere
-        if not (elsewhere or body.lost) and (elsewhere := request.to_stand_in(clock() - began_at)):
+        if elsewhere or body.lost:
+            return
+        elsewhere = request.to_stand_in(clock() - began_at)
+        if elsewhere:
             deadline.reschedule(0)
 
     async def answer(message: Message) -> None:
@@ -226,7 +232,8 @@ class _Body:
 
     def __init__(self, receive: Receive) -> None:
         self.kept = bytearray()
-        self.ended = self.lost = False
+        self.ended = False
+        self.lost = False
         self.next = receive
 
     async def receive(self) -> Message:
@@ -242,16 +249,15 @@ class _Body:
         """Reads a small body to its end, so that it can be sent to several nodes in turn."""
         length = dict(scope["headers"]).get(b"content-length", b"")
         while length.isdigit() and int(length) <= KEPT_BYTES_MAX and not self.ended:
-            if (await self.receive())["type"] != "http.request":
+            message = await self.receive()
+            if message["type"] != "http.request":
                 raise ClientDisconnect
 
     def replay(self) -> Receive:
         """Returns a ``receive`` function that yields the body from its start again."""
-        waiting = (
-            [{**_END, "body": bytes(self.kept), "more_body": not self.ended}]
-            if self.kept or self.ended
-            else []
-        )
+        waiting: list[Message] = []
+        if self.kept or self.ended:
+            waiting.append({**_END, "body": bytes(self.kept), "more_body": not self.ended})
 
         async def receive() -> Message:
             return waiting.pop() if waiting else await self.next()
@@ -272,16 +278,17 @@ class _Relay:
         self._send = send
         self._log_entry = log_entry_of(scope)
         self._pushes = self._log_entry.route == "push"
-        self._started = self._finished = False
+        self._started = False
+        self._finished = False
         self._sent = asyncio.Event()
         """Set when the client's body has been read to its end, or the client has disconnected."""
 
     async def run(self, to: Elsewhere) -> Problem | ReadUnavailable | None:
-        """Returns the error to report, or ``None`` if the client has already received a
-        response."""
+        """Returns the error to report, or ``None`` if the client already has a response."""
         # A node that does not store the repository may read the body before it refuses the request.
         if to.unchecked:
             await self._body.keep_if_small(self._scope)
+
         self._scope["state"][RELAYED] = True
         relaying = asyncio.create_task(self._relay(self._outgoing(to)))
         watching = asyncio.create_task(self._client_gone())
@@ -310,12 +317,12 @@ class _Relay:
         method = scope["method"]
         host = given.get(b"host")
         safe = method in ("GET", "HEAD")
-        has_body = not safe and bool(
-            given.get(b"content-length", b"").strip(b"0") or b"transfer-encoding" in given
-        )
+        has_length = bool(given.get(b"content-length", b"").strip(b"0"))
+        has_body = not safe and (has_length or b"transfer-encoding" in given)
         if not has_body:
             self._body.ended = True
             self._sent.set()
+
         dropped = _HOP_BY_HOP if has_body else _HOP_BY_HOP | {b"content-length"}
         headers = [
             (name.decode(), value.decode(errors="replace"))
@@ -323,21 +330,21 @@ class _Relay:
             if name not in dropped
         ]
         context = _Context(
-            method,
-            scope["scheme"],
-            None if host is None else host.decode("latin-1"),
-            client_address(scope),
-            to.repository,
-            self._config.consistency,
-            to.unchecked,
-            chosen_site(self._config, scope),
+            method=method,
+            scheme=scope["scheme"],
+            host=None if host is None else host.decode("latin-1"),
+            address=client_address(scope),
+            repository=to.repository,
+            consistency=self._config.consistency,
+            unchecked=to.unchecked,
+            site=chosen_site(self._config, scope),
         )
         query = quote_from_bytes(scope["query_string"], _PRINTABLE)
         return Outgoing(
-            to.repository,
-            method if safe else "POST",
-            f"http{quote(scope['path'], _IN_A_PATH)}?{query}",
-            json.dumps(msgspec.to_builtins(context)),
+            repository=to.repository,
+            method=method if safe else "POST",
+            target=f"http{quote(scope['path'], _IN_A_PATH)}?{query}",
+            context=json.dumps(msgspec.to_builtins(context)),
             write=not to.read,
             headers=[*headers, ("x-request-id", self._log_entry.request_id)],
             body=self._pieces if has_body else None,
@@ -393,7 +400,8 @@ class _Relay:
         with suppress(TimeoutError):
             async with asyncio.timeout(PUSH_LINGER_S if in_band else LINGER_S):
                 while not self._body.ended:
-                    self._body.ended = not (await self._body.next()).get("more_body")
+                    message = await self._body.next()
+                    self._body.ended = not message.get("more_body")
         self._finished = True
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 

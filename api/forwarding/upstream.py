@@ -103,8 +103,7 @@ class Upstream:
         self._tls = tls
         self._hints = hints
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
-        """The client sessions, keyed by whether the session opens a new connection for every
-        request."""
+        """The client sessions, keyed by whether they open a new connection for every request."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -144,15 +143,17 @@ class Upstream:
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         for node in request.stand_ins:
             yield _Attempt(self.routing, node, request, offer=True)
+
         last = request.node
         if last is None and not request.stand_ins:
             try:
-                async with aclosing(
-                    self.routing.voters(request.repository, write=request.write)
-                ) as voters:
+                voters = self.routing.voters(request.repository, write=request.write)
+                async with aclosing(voters):
                     async for node in voters:
-                        yield (attempt := _Attempt(self.routing, node, request, offer=True))
-                        last = last or (node if attempt.declined else None)
+                        attempt = _Attempt(self.routing, node, request, offer=True)
+                        yield attempt
+                        if last is None and attempt.declined:
+                            last = node
             except ReadUnavailable:
                 if last is None:
                     raise
@@ -191,7 +192,9 @@ class Upstream:
         """Returns the client session. Writes without a body need a ``fresh`` connection: a voter
         that is shutting down may close a reused connection at any moment, which would leave the
         outcome of the write unknown."""
-        self._sessions[fresh] = self._sessions.get(fresh) or aiohttp.ClientSession(
+        if fresh in self._sessions:
+            return self._sessions[fresh]
+        self._sessions[fresh] = aiohttp.ClientSession(
             connector=aiohttp.TCPConnector(
                 limit=0,
                 force_close=fresh,
@@ -226,9 +229,8 @@ class _Attempt:
     def __init__(
         self, routing: NodeRouting, node: NodeId, request: Outgoing, *, offer: bool
     ) -> None:
-        self._signature, self.txn = routing.sign(
-            node, f"{request.target} {request.context}".encode()
-        )
+        signed = f"{request.target} {request.context}".encode()
+        self._signature, self.txn = routing.sign(node, signed)
         self.accepted = False
         """Whether the voter has asked for the body, or has answered."""
         self.declined = False
@@ -241,12 +243,10 @@ class _Attempt:
         self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None
     ) -> aiohttp.ClientResponse:
         request = self._request
+        node_url = str(URL(self._routing.url(self.node))).rstrip("/")
         return await session.request(
             request.method,
-            URL(
-                f"{str(URL(self._routing.url(self.node))).rstrip('/')}{PATH}{request.target}",
-                encoded=True,
-            ),
+            URL(f"{node_url}{PATH}{request.target}", encoded=True),
             headers=[
                 *request.headers,
                 *self._offer,
@@ -270,17 +270,17 @@ class _Attempt:
         if SIGNATURE_HEADER in response.headers:
             return False
         certain = response.status == HTTPStatus.MISDIRECTED_REQUEST
-        if (self.accepted and not (certain and self._request.buffered)) or (
-            self.acts_at_once and not certain
-        ):
+        can_resend = certain and self._request.buffered
+        if self.accepted and not can_resend:
+            raise VoterLost(self.node, self.txn)
+        if self.acts_at_once and not certain:
             raise VoterLost(self.node, self.txn)
         self.declined = OFFER_HEADER in response.headers
         return True
 
     def may_have_acted(self, error: Exception) -> bool:
-        return self.acts_at_once and not isinstance(
-            error, aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError
-        )
+        never_connected = aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError
+        return self.acts_at_once and not isinstance(error, never_connected)
 
     @property
     def acts_at_once(self) -> bool:

@@ -166,22 +166,25 @@ class GitHubApi:
         ):
             return True
         path = f"{scope['path']}/"
-        return path.startswith(f"{PREFIX}/") and (
-            path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope))
-        )
+        if not path.startswith(f"{PREFIX}/"):
+            return False
+        return path.split("/")[3] in _ROOTS or not (self._web and self._web.handles(scope))
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         found = _BELOW_REPOSITORY.fullmatch(scope.get("raw_path") or b"")
         if found:  # clients escape the slashes of paths and refs
             scope["raw_path"] = found[1] + re.sub(b"%2[fF]", b"/", found[2])
-        scope["app"], scope["path"] = self, _ALIASES.get(scope["path"], scope["path"])
+        scope["app"] = self
+        scope["path"] = _ALIASES.get(scope["path"], scope["path"])
         await self._app(scope, receive, send)
 
     async def _serve(self, scope: Scope, receive: Receive, send: Send) -> None:
         check_host(scope, self._backend.config)
         method = "GET" if scope["method"] == "HEAD" else scope["method"]
         for route in ROUTES:
-            if route.method == method and (found := route.pattern.match(scope["path"])):
+            if route.method != method:
+                continue
+            if found := route.pattern.match(scope["path"]):
                 break
         else:
             raise root.not_offered(scope["path"])

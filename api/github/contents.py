@@ -20,8 +20,10 @@ from node.workers.git import literal_pattern
 from node.workers.objects.calls import CallResult, NewMerge
 from node.workers.revisions import link_name
 
-COMMIT_FILES, COMPARED_COMMITS = 300, 250
-"""GitHub's page sizes."""
+COMMIT_FILES = 300
+"""GitHub's page size for the files of a commit."""
+COMPARED_COMMITS = 250
+"""GitHub's page size for the commits of a comparison."""
 
 _AS_TEXT = ("diff", "patch")
 _DOWNLOAD = re.compile(rf"(.+\.\.\.{OID_PATTERN})\.(diff|patch)")
@@ -90,11 +92,14 @@ async def create_object(operation: str, req: ApiRequest) -> Response:
 async def create_tree(req: ApiRequest) -> Response:
     base = req.decode_body(_OnTree).base_tree
     await req.read_repository()
-    result = await req.run("create_tree", await req.revision(base) if base else NO_REV)
+    base_rev = await req.revision(base) if base else NO_REV
+    result = await req.run("create_tree", base_rev)
     await store(req, result)
     await req.read_repository()
-    req.body, req.headers["location"] = b"", f"{req.api_url}/git/trees/{result.oid}"
-    return req.answer(await req.run("tree", Rev(result.oid, result.oid)), 201)
+    req.body = b""
+    req.headers["location"] = f"{req.api_url}/git/trees/{result.oid}"
+    created = await req.run("tree", Rev(result.oid, result.oid))
+    return req.answer(created, 201)
 
 
 async def merge(req: ApiRequest) -> Response:
@@ -219,7 +224,7 @@ def _filters(req: ApiRequest) -> tuple[str, ...]:
                 raise problem(
                     "invalid-request", f"{name} must be a time such as 2026-01-31T12:00:00Z."
                 ) from None
-            options.append(
-                f"{option}={min(max(int(date.replace(tzinfo=date.tzinfo or UTC).timestamp()), 0), 2**31 - 1)}"
-            )
+            seconds = int(date.replace(tzinfo=date.tzinfo or UTC).timestamp())
+            clamped = min(max(seconds, 0), 2**31 - 1)
+            options.append(f"{option}={clamped}")
     return tuple(options)

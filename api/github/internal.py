@@ -18,8 +18,17 @@ from node.workers.pool import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _INHERITED = frozenset(
-    b"host authorization private-token job-token deploy-token traceparent user-agent".split()
-) | {_CONSISTENCY}
+    (
+        b"host",
+        b"authorization",
+        b"private-token",
+        b"job-token",
+        b"deploy-token",
+        b"traceparent",
+        b"user-agent",
+        _CONSISTENCY,
+    )
+)
 
 
 async def call(

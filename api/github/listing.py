@@ -125,19 +125,21 @@ async def select(
         async for page in pages:
             waiting = page[max(first - total, 0) :]
             total += len(page)
-            while waiting and (size := min(count + 1 - len(found), PAGE_MAX)):
+            while waiting:
+                size = min(count + 1 - len(found), PAGE_MAX)
+                if not size:
+                    break
                 batch = waiting[:size]
                 waiting = waiting[size:]
-                found += (existing := await req.service.directory.located(batch))
+                existing = await req.service.directory.located(batch)
+                found += existing
                 total -= len(batch) - len(existing)
             if total >= window.stop + COUNTED_MAX:
                 break
     shown = found[window.start - first : count]
-    return Selected(
-        shown,
-        total,
-        f"{window.stop}:{shown[-1].name.lower()}" if shown and window.stop >= CURSOR_FROM else "",
-    )
+    if shown and window.stop >= CURSOR_FROM:
+        return Selected(shown, total, f"{window.stop}:{shown[-1].name.lower()}")
+    return Selected(shown, total, "")
 
 
 async def name_of(req: ApiRequest, number: str) -> str:

@@ -23,7 +23,8 @@ from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.workers.objects.calls import CallResult
 
-TRIES, PAUSE_S = 12, 0.01
+TRIES = 12
+PAUSE_S = 0.01
 """Each node serializes its writes to a ref.
 A write that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300

@@ -171,13 +171,12 @@ def rules_for(req: ApiRequest, ref: str) -> list[Rule]:
 
 def _required_checks(rules: list[Rule]) -> Json:
     requiring = [rule.protection for rule in rules if rule.protection.statuses]
-    level = (
-        "off"
-        if not requiring
-        else "non_admins"
-        if all("admin" in rule.bypass for rule in requiring)
-        else "everyone"
-    )
+    if not requiring:
+        level = "off"
+    elif all("admin" in rule.bypass for rule in requiring):
+        level = "non_admins"
+    else:
+        level = "everyone"
     return {
         "enforcement_level": level,
         **status_checks.listed(each for rule in requiring for each in rule.statuses or ()),

@@ -44,9 +44,10 @@ from node.service.metadata.releases import (
 from node.workers.objects.calls import CallResult
 from node.workers.objects.shapes import Json, timestamp
 
-TAG_POLLS, TAG_POLL_S = 20, 0.25
-"""A tag that was pushed to an outpost reaches the home region later.
-These values set how long a release waits for it."""
+TAG_POLL_S = 0.25
+TAG_POLLS = 20
+"""How many times a release looks for its tag.
+A tag that was pushed to an outpost reaches the home region later."""
 
 _NO_HASH = Digest("0" * 64)
 _Name = Annotated[str, Meta(max_length=NAME_LENGTH_MAX)]
@@ -153,13 +154,13 @@ async def upload_asset(req: ApiRequest) -> Response:
             f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.",
         )
     asset = Asset(
-        0,
-        _file_name(req.query("name")),
-        req.query("label"),
-        content_type,
-        _NO_HASH,
-        int(length),
-        req.login,
+        id=0,
+        name=_file_name(req.query("name")),
+        label=req.query("label"),
+        content_type=content_type,
+        sha256=_NO_HASH,
+        size_bytes=int(length),
+        uploader=req.login,
     )
     imported = imported_in_query(req)
     if imported:
@@ -206,14 +207,11 @@ async def upload_asset(req: ApiRequest) -> Response:
                 "invalid-request",
                 f"The asset does not match its digest: sha256:{file.sha256} has arrived.",
             )
-        release, asset = await _release(req), replace(asset, sha256=file.sha256)
+        release = await _release(req)
+        asset = replace(asset, sha256=file.sha256)
         release = await _write(req, release, add, uploaded=asset)
-    return req.answer(
-        _shown_asset(
-            req, release, next(each for each in release.assets if each.name == asset.name)
-        ),
-        201,
-    )
+    added = next(each for each in release.assets if each.name == asset.name)
+    return req.answer(_shown_asset(req, release, added), 201)
 
 
 async def delete_asset(req: ApiRequest) -> Response:

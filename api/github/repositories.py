@@ -324,9 +324,9 @@ def summary(req: ApiRequest, register: Register) -> Json:
     permissions = {name: req.may(right, register.repository) for name, right in PERMISSIONS.items()}
     name = req.full_name(register)
     req.backend.numbers[str(number_of(register.repository))] = register.repository
-    return github.repository(
-        _config(req), register.repository, name, register.head, req.service.access.state, 0
-    ) | {
+    access = req.service.access.state
+    shown = github.repository(_config(req), register.repository, name, register.head, access, 0)
+    return shown | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
         **fixed.REPOSITORY,

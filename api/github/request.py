@@ -200,9 +200,8 @@ class ApiRequest(PageRequest):
         await self.service.access.require(self.by, Right.FETCH, name)
         if is_about_content(self.request.scope["path"]):
             require_complete(self.found)
-        self.headers |= position_headers(self.found.position) | consistency_headers(
-            fresh.consistency
-        )
+        self.headers |= position_headers(self.found.position)
+        self.headers |= consistency_headers(fresh.consistency)
 
     @property
     def reads(self) -> bool:
@@ -254,7 +253,10 @@ class ApiRequest(PageRequest):
         """Resolves a revision that may end in git's suffixes for ancestors and trees, such as
         ``main~2`` or ``v1^{tree}``."""
         found = _WITH_SUFFIX.fullmatch(word)
-        if not found or not (start := self.rev(found[1])).oid:
+        if not found:
+            return self.rev(word)
+        start = self.rev(found[1])
+        if not start.oid:
             return self.rev(word)
         oid = (await self.run("navigate", start, found[2])).oid
         return Rev(oid or word, oid)
@@ -262,9 +264,9 @@ class ApiRequest(PageRequest):
     @property
     def is_empty(self) -> bool:
         """Whether the repository has no ref that clients can see."""
-        return self.register.head not in self.register.refs and all(
-            ref.startswith(HIDDEN_PREFIX) for ref in self.register.refs
-        )
+        if self.register.head in self.register.refs:
+            return False
+        return all(ref.startswith(HIDDEN_PREFIX) for ref in self.register.refs)
 
     def require_refs(self) -> None:
         if self.is_empty:
@@ -349,11 +351,10 @@ class ApiRequest(PageRequest):
             return Response(None, status, headers)
         if self.reads:
             headers.setdefault("etag", etag_of(result.body + headers.get("link", "").encode()))
+            cached = is_cached(self.request, headers["etag"])
             # Terraform caches settings even if they were refused. A 304 would tell it that this
             # wrong cache is current.
-            if is_cached(self.request, headers["etag"]) and not from_terraform(
-                self.request.headers
-            ):
+            if cached and not from_terraform(self.request.headers):
                 return Response(None, 304, headers)
         if result.compressed:
             return StreamingResponse(inflated(result.body), status, headers, media_type)

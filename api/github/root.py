@@ -17,8 +17,11 @@ UNLIMITED = 1_000_000
 """The hourly quota that is reported if no rate limit applies."""
 
 _EXCLUDED_PATH = re.compile(
-    rf"/login/.*|{PREFIX}/(repos/[^/]+/[^/]+/(pulls|issues|labels|milestones|assignees|commits/.+/pulls)"
-    r"|((user|search|orgs/[^/]+)/)?issues|search/labels|applications|authorizations|apps?|(user/)?installations?)(/.*)?"
+    rf"/login/.*|{PREFIX}/("
+    r"repos/[^/]+/[^/]+/(pulls|issues|labels|milestones|assignees|commits/.+/pulls)"
+    r"|((user|search|orgs/[^/]+)/)?issues|search/labels"
+    r"|applications|authorizations|apps?|(user/)?installations?"
+    r")(/.*)?"
 )
 _LINKS = {
     "current_user": "/user",

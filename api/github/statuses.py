@@ -42,9 +42,10 @@ async def create(req: ApiRequest) -> Response:
         req.found = await req.service.reads.read(name, Consistency.LOCAL)
     except RepositoryAbsent:  # this node may have missed the creation
         await req.read_repository()
-    if why_incomplete(req.register) or not (
-        FULL_ID.fullmatch(word) and await _is_known_commit(req, commit := word.lower())
-    ):
+
+    commit = word.lower()
+    may_be_known = not why_incomplete(req.register) and FULL_ID.fullmatch(word)
+    if not (may_be_known and await _is_known_commit(req, commit)):
         await req.read_repository()
         commit = await commit_of(req, word)
         if not commit:

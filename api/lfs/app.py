@@ -77,25 +77,29 @@ class Lfs:
                 if exchange.method not in handlers:
                     raise problem("method-not-allowed", headers={"Allow": ", ".join(handlers)})
                 allow_stand_in()
-                by = await self._service.access.credential(
-                    secret_of(shown(scope), basic=True), tickets=True
-                )
+                secret = secret_of(shown(scope), basic=True)
+                by = await self._service.access.credential(secret, tickets=True)
                 name = await self._service.access.resolve(name, by)
                 # Outposts serve files, but locks exist only in the home repository.
                 if pattern.startswith("objects/"):
                     name = nearest(self._service.access, name, scope)
                 call = Call(
-                    self._service, self._config, self._rate_limiter, scope, exchange, name, by
+                    service=self._service,
+                    config=self._config,
+                    rate_limiter=self._rate_limiter,
+                    scope=scope,
+                    exchange=exchange,
+                    name=name,
+                    by=by,
                 )
                 return await handlers[exchange.method](call, *found.groups())
         raise problem("no-such-path", "Git LFS endpoint not found")
 
 
 async def _refuse(exchange: GitExchange, what: Problem) -> None:
-    headers = {
-        **what.headers,
-        **({"Retry-After": str(what.kind.retry_after_s)} if what.kind.retry_after_s else {}),
-    }
+    headers = dict(what.headers)
+    if what.kind.retry_after_s:
+        headers["Retry-After"] = str(what.kind.retry_after_s)
     said = msgspec.json.encode(
         {
             "message": printable_lines(what.detail or what.kind.advice),

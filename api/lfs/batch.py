@@ -55,9 +55,11 @@ async def batch(call: Call) -> None:
         base_url(call.config, call.scope),
         *shown(call.scope),
     )
-    refusals = await (_uploads if asked.operation == "upload" else _downloads)(
-        call, register, files
-    )
+    if asked.operation == "upload":
+        refusals = await _uploads(call, register, files)
+    else:
+        refusals = await _downloads(call, register, files)
+
     answers = []
     for file in files:
         answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}

@@ -2,7 +2,6 @@
 
 import asyncio
 from collections.abc import Iterable
-from dataclasses import replace
 from itertools import islice
 from typing import Annotated, Any, Literal
 
@@ -271,14 +270,20 @@ class AccessRoutes:
         all_ = right_of(state, who, CLUSTER) >= Right.ADMIN
 
         def page() -> AccessPage:
-            named = [last] if is_cut else [name] if name and name > last else []
+            named = []
+            if is_cut:
+                named = [last]
+            elif name and name > last:
+                named = [name]
             found = [
                 each
                 for each in map(check_name, named)
                 if right_to_record(state, who, each) >= Right.ADMIN
             ]
             names: list[str] = [each for each in found if state.record(each)]
-            names += () if name else islice(editable(state, who, last), limit + 1)
+            if not name:
+                names += islice(editable(state, who, last), limit + 1)
+
             records, cut = records_page(state, names[:limit], after, entries, hashes=all_)
             following = cut or (names[len(records) - 1] if len(names) > len(records) else "")
             return AccessPage(records=records, next=write_cursor(following) if following else None)
@@ -364,29 +369,27 @@ class AccessRoutes:
     async def create_token(self, request: Request, if_match: IfMatch = "") -> Response:
         """Create a token. Its secret is shown only in this response."""
         wish = await read_json(request, _TokenBody, self._config)
-        days = (
-            (None if "/" in wish.holder else DAYS)
-            if isinstance(wish.days, msgspec.UnsetType)
-            else wish.days
-        )
+        if isinstance(wish.days, msgspec.UnsetType):
+            days = None if "/" in wish.holder else DAYS
+        else:
+            days = wish.days
         may = None if isinstance(wish.may, msgspec.UnsetType) else wish.may
         minutes = None if isinstance(wish.minutes, msgspec.UnsetType) else wish.minutes
         refs = None if isinstance(wish.refs, msgspec.UnsetType) else wish.refs
         if minutes and wish.days is not msgspec.UNSET:
             raise problem("bad-record", "Specify either days or minutes, not both.")
         asked = TokenRequest(
-            wish.holder,
-            wish.name,
-            may,
-            days,
-            wish.rotate,
-            minutes,
-            refs,
-            wish.days is msgspec.UNSET,
+            holder=wish.holder,
+            name=wish.name,
+            may=may,
+            days=days,
+            rotate=wish.rotate,
+            minutes=minutes,
+            refs=refs,
+            default_lifetime=wish.days is msgspec.UNSET,
+            basis=_basis(if_match),
         )
-        made = await self._service.edits.create_token(
-            by(request), replace(asked, basis=_basis(if_match))
-        )
+        made = await self._service.edits.create_token(by(request), asked)
         note(request, made.outcome)
         refused = not_committed(made.outcome)
         if refused:

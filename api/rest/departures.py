@@ -150,10 +150,13 @@ class DepartureRoutes:
         """List the removed accounts and groups that have left something to revoke or hand over."""
         found, after = await self._service.departures.leftovers(by(request), read_cursor(cursor))
         access = self._service.access.state
-        admins = chain([request.state.who.holder], access.admins())
-        admin = next(
-            (name for name in admins if (user := access.user(name)) and not user.disabled), ""
-        )
+        admin = ""
+        for candidate in chain([request.state.who.holder], access.admins()):
+            user = access.user(candidate)
+            if user and not user.disabled:
+                admin = candidate
+                break
+
         removed = [
             Leftover(
                 name=name,

@@ -25,12 +25,18 @@ class RefPages:
 
     async def names_after(self, register: Register, after: str, count: int) -> list[RefName]:
         """Returns the first ``count`` visible names that sort after ``after``."""
-        if len(register.refs) <= REFS_INLINE_MAX:
-            names = visible(register.refs)
-        elif (kept := self._orders.get(register.repository)) and kept[0] == register.position:
-            names = kept[1]
-        else:
-            names = await asyncio.to_thread(visible, register.refs)
-            self._orders[register.repository] = register.position, names
+        names = await self._sorted_names(register)
         first = bisect_right(names, after)
         return names[first : first + count]
+
+    async def _sorted_names(self, register: Register) -> list[RefName]:
+        if len(register.refs) <= REFS_INLINE_MAX:
+            return visible(register.refs)
+        if cached := self._orders.get(register.repository):
+            position, names = cached
+            if position == register.position:
+                return names
+
+        names = await asyncio.to_thread(visible, register.refs)
+        self._orders[register.repository] = register.position, names
+        return names

@@ -175,7 +175,8 @@ class Connection(HttpToolsProtocol):
         self._waiting_since: float | None = None
 
     def _enter(self, phase: ConnectionPhase) -> None:
-        self._phase, self._since = phase, self.loop.time()
+        self._phase = phase
+        self._since = self.loop.time()
         self.transport.expects_input = phase is not ConnectionPhase.ANSWER
 
     # ------------------------------------------------------------ the socket's events

@@ -118,17 +118,13 @@ class _Answer:
     async def __call__(self, message: Message) -> None:
         if message["type"] == "http.response.start":
             log_entry = self._log_entry
-            log_entry.status, log_entry.answered_at = (
-                message["status"],
-                log_entry.answered_at or monotonic(),
-            )
+            log_entry.status = message["status"]
+            log_entry.answered_at = log_entry.answered_at or monotonic()
             if log_entry.status == HTTPStatus.ACCEPTED:
                 log_entry.accept(dict(message["headers"]).get(b"location", b"").decode("latin-1"))
             headers = [pair for pair in message.get("headers", ()) if pair[0].lower() != _HEADER]
-            message = {
-                **message,
-                "headers": [*headers, (_HEADER, log_entry.request_id.encode("ascii"))],
-            }
+            headers.append((_HEADER, log_entry.request_id.encode("ascii")))
+            message = {**message, "headers": headers}
         await self._send(message)
 
 

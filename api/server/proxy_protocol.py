@@ -122,8 +122,11 @@ class HeaderLayer(asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         proxy = self._proxy()
         if proxy is None:
-            if data.startswith((V1, V2)) and (peer := self._transport.get_extra_info("peername")):
-                log_refusal(str(parse_address(peer[0])), "the address is not in trusted_proxies")
+            if data.startswith((V1, V2)):
+                peer = self._transport.get_extra_info("peername")
+                if peer:
+                    address = str(parse_address(peer[0]))
+                    log_refusal(address, "the address is not in trusted_proxies")
             self._hand_over(data)  # HTTP and TLS both refuse a header
             return
         self._received += data

@@ -40,9 +40,11 @@ from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import ServerCertificate
 
 BACKLOG = 1024
-TICK_S, CROWDED_TICK_S = 1.0, 0.2
+TICK_S = 1.0
 """How often connections are checked for timeouts and the ``Date`` header is updated. uvicorn itself
 would tick every 0.1 s."""
+CROWDED_TICK_S = 0.2
+"""The shorter interval while the server is crowded, closing connections or stopping."""
 IDLE_POLL_S = 0.02
 
 log = structlog.get_logger(__name__)
@@ -74,13 +76,21 @@ async def serve(
     listening = list(sockets) if sockets is not None else [listen(config.host, config.port)]
     proxies = TrustedProxies(config.trusted_proxies)
     server = FrontServer(
-        app, connections, proxies, certificate, peers, on_started, on_draining, busy
+        app,
+        connections,
+        proxies,
+        certificate=certificate,
+        peers=peers,
+        on_started=on_started,
+        on_draining=on_draining,
+        busy=busy,
     )
-    watchers = [
-        asyncio.create_task(ends(event), name="serve-stop")
-        for event, ends in ((stop, server.stop_when), (cut, server.cut_when))
-        if event is not None
-    ]
+
+    watchers = []
+    if stop is not None:
+        watchers.append(asyncio.create_task(server.stop_when(stop), name="serve-stop"))
+    if cut is not None:
+        watchers.append(asyncio.create_task(server.cut_when(cut), name="serve-stop"))
     try:
         await server.serve(sockets=listening)
     finally:
@@ -97,7 +107,8 @@ def listen(host: str, port: int) -> socket.socket:
 
 async def until_idle(busy: Callable[[], bool], latest_at: float) -> None:
     """Waits until ``busy`` is false, or the event loop's clock reaches ``latest_at``."""
-    while busy() and asyncio.get_running_loop().time() < latest_at:  # noqa: ASYNC110 - only when a node stops
+    loop = asyncio.get_running_loop()
+    while busy() and loop.time() < latest_at:  # noqa: ASYNC110 - only when a node stops
         await asyncio.sleep(IDLE_POLL_S)
 
 
@@ -145,11 +156,9 @@ class FrontServer(uvicorn.Server):
 
     def _accept(self, **uvicorns: Any) -> asyncio.Protocol:
         connection = Connection(**uvicorns, connections=self._connections, proxies=self._proxies)
-        inner = (
-            connection
-            if self._certificate is None
-            else TlsLayer(self._certificate.context, connection, self._peers)
-        )
+        inner: Connection | TlsLayer = connection
+        if self._certificate is not None:
+            inner = TlsLayer(self._certificate.context, connection, self._peers)
         return HeaderLayer(inner, lambda: connection.proxy, connection.set_client)
 
     async def stop_when(self, event: asyncio.Event) -> None:
@@ -191,14 +200,11 @@ class FrontServer(uvicorn.Server):
             (b"date", format_date_time(time.time()).encode()),
             *self.config.encoded_headers,
         ]
-        pause_s = (
-            CROWDED_TICK_S
-            if connections.crowded or connections.leaving or self.should_exit
-            else TICK_S
-        )
-        self._timer = loop.call_later(
-            min(pause_s, connections.limits.header_timeout_s / 4), self._tick
-        )
+
+        is_urgent = connections.crowded or connections.leaving or self.should_exit
+        tick_s = CROWDED_TICK_S if is_urgent else TICK_S
+        pause_s = min(tick_s, connections.limits.header_timeout_s / 4)
+        self._timer = loop.call_later(pause_s, self._tick)
         connections.expire(loop.time())
 
     async def serve(self, sockets: list[socket.socket] | None = None) -> None:
@@ -219,6 +225,7 @@ class FrontServer(uvicorn.Server):
         served = self._connections.served
         self._connections.draining = True
         self._on_draining()
+
         overdue = loop.call_later(limits.drain_s, self._cancel, set(self.server_state.tasks))
         try:
             await until_idle(self._needs_port, overdue.when())
@@ -237,7 +244,8 @@ class FrontServer(uvicorn.Server):
         return not self._cut and (self._busy() or any(each.needs_peers for each in connections))
 
     def _cancel(self, tasks: set[asyncio.Task[None]]) -> None:
-        if running := tasks & self.server_state.tasks:
+        running = tasks & self.server_state.tasks
+        if running:
             log.warning("requests cut short", count=len(running))
         for task in running:
             task.cancel()
@@ -257,6 +265,7 @@ class FrontServer(uvicorn.Server):
                     accepted.append(listener.accept()[0])
         for server in self.servers:
             server.close()
+
         protocol = partial(
             self._accept,
             config=self.config,

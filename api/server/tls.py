@@ -109,9 +109,8 @@ class TlsLayer(asyncio.Protocol, asyncio.Transport):
         nothing by posing as a peer.
         """
         self._hello += data
-        if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < 5 + int.from_bytes(
-            self._hello[3:5]
-        ):
+        record_bytes = 5 + int.from_bytes(self._hello[3:5])
+        if self._hello[0] == HANDSHAKE_RECORD and len(self._hello) < record_bytes:
             return False
         if ALPN.encode() in self._hello:
             self._tls = peers.server().wrap_bio(self._incoming, self._outgoing, server_side=True)

@@ -34,14 +34,15 @@ class TrustedProxies:
     def client_behind(self, proxy: str, headers: Iterable[tuple[bytes, bytes]]) -> str:
         """Returns the client of a request that came from the trusted address ``proxy``. An entry
         that is not an address ends the search, and the proxy that wrote it counts as the client."""
-        hops = b",".join(value for name, value in headers if name == b"x-forwarded-for").decode(
-            "latin-1"
-        )
+        values = [value for name, value in headers if name == b"x-forwarded-for"]
+        hops = b",".join(values).decode("latin-1")
         client = proxy
         for hop in reversed(hops.rsplit(",", HOPS_MAX)):
-            found = _WITH_PORT.fullmatch(hop.strip())
+            address = hop.strip()
+            if found := _WITH_PORT.fullmatch(address):
+                address = found[1] or found[2] or ""
             try:
-                client = str(parse_address((found[1] or found[2] or "") if found else hop.strip()))
+                client = str(parse_address(address))
             except ValueError:
                 break
             if client not in self:

@@ -78,26 +78,19 @@ class Call:
         log_entry = RequestLogEntry(new_request_id(), route, monotonic(), status=200)
         access = ssh_context.service.access
         scope = self.channel.scope(log_entry)
+
         try:
             who = await admitted(
                 access, self.by, self.right, self.name, scope, ssh_context.rate_limiter
             )
             exchange = self.channel.exchange(scope, pack=pack)
-            exchange.client, exchange.warning = (
-                client_of(access, who, scope),
-                warning(who, access.now),
-            )
+            exchange.client = client_of(access, who, scope)
+            exchange.warning = warning(who, access.now)
             ssh_context.rate_limiter.count(exchange.client)
             if shows:
-                note(
-                    access,
-                    who,
-                    f"ssh {self.program}",
-                    self.name.key,
-                    scope,
-                    reads=self.right is not Right.WRITE,
-                    kind=kind,
-                )
+                what = f"ssh {self.program}"
+                only_reads = self.right is not Right.WRITE
+                note(access, who, what, self.name.key, scope, reads=only_reads, kind=kind)
             yield exchange
         except (ClientGone, ClientStalled) as gone:
             log_entry.record("left", str(gone))
@@ -108,10 +101,11 @@ class Call:
         except FAILURES as error:
             problem = problem_of(error)
             log_entry.refuse(problem)
-            log_entry.status, said = problem.kind.status, problem.detail or problem.kind.advice
-            raise Failed(
-                not_found(said) if problem.kind.slug == "repository-absent" else said
-            ) from error
+            log_entry.status = problem.kind.status
+            said = problem.detail or problem.kind.advice
+            if problem.kind.slug == "repository-absent":
+                said = not_found(said)
+            raise Failed(said) from error
         except asyncio.CancelledError:
             log_entry.record("left", "the connection was closed")
             raise

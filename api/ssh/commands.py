@@ -28,7 +28,8 @@ _GIT = re.compile(
     r"""git[- ](upload-pack|receive-pack|upload-archive) (['"]?)/?([^'"]*?)(?:\.git)?/?\2"""
 )
 _LFS = re.compile(
-    r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 (download|upload)(?: [0-9a-f]{64})? ?"""
+    r"""git-lfs-authenticate (['"]?)/?([^'" ]*?)(?:\.git)?/?\1 """
+    r"(download|upload)(?: [0-9a-f]{64})? ?"
 )
 
 
@@ -36,11 +37,10 @@ async def run(ssh_context: SshContext, command: Command, by: Credential, channel
     try:
         # If no stand-in accepts the command, a degraded node runs it itself.
         for movable in (True, False):
+            upstream = ssh_context.upstream
             try:
                 with (
-                    RoutedRequest(ssh_context.upstream.routing, movable=movable)
-                    if ssh_context.upstream
-                    else nullcontext()
+                    RoutedRequest(upstream.routing, movable=movable) if upstream else nullcontext()
                 ):
                     await execute(ssh_context, command, by, channel)
                 break
@@ -58,15 +58,16 @@ async def execute(
     """Runs the command. Raises ``Failed`` on error.
     ``Elsewhere`` can be raised only before any input or output."""
     if found := _GIT.fullmatch(command.line):
-        name = await _name(ssh_context, by, found[3])
-        hint = await _git(ssh_context, channel, by, f"git-{found[1]}", name, command.protocol)
+        program, _, path = found.groups()
+        name = await _name(ssh_context, by, path)
+        hint = await _git(ssh_context, channel, by, f"git-{program}", name, command.protocol)
         # Only an authorized command gets this far.
         channel.exit(0, hint or moved.notice(name, channel.ssh_url))
     elif found := _LFS.fullmatch(command.line):
-        name = await _name(ssh_context, by, found[2])
-        await _ticket(
-            Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[found[3]], name), found[3]
-        )
+        _, path, direction = found.groups()
+        name = await _name(ssh_context, by, path)
+        call = Call(ssh_context, channel, by, "git-lfs-authenticate", RIGHTS[direction], name)
+        await _ticket(call, direction)
         channel.exit(0)
     elif not command.line:
         channel.exit(0, await _greeting(ssh_context, by))
@@ -97,8 +98,7 @@ async def _git(
 
 
 async def _ticket(call: Call, direction: str) -> None:
-    """Sends the client a Git LFS URL and temporary credentials, because large files are transferred
-    over HTTP."""
+    """Sends the client a Git LFS URL and temporary credentials: large files travel over HTTP."""
     ssh_context = call.ssh_context
     async with call.request("lfs", shows=False) as exchange:
         await reads.find(ssh_context.service, exchange, call.name)
@@ -111,9 +111,8 @@ async def _ticket(call: Call, direction: str) -> None:
 async def _name(ssh_context: SshContext, by: Credential, path: str) -> RepositoryName:
     try:
         access = ssh_context.service.access
-        return nearest(
-            access, await access.resolve(RepositoryName.parse(path), by), {"headers": ()}
-        )
+        resolved = await access.resolve(RepositoryName.parse(path), by)
+        return nearest(access, resolved, {"headers": ()})
     except BadRepositoryName as error:
         raise Failed(not_found(str(error))) from error
 

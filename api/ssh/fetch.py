@@ -31,6 +31,7 @@ async def fetch_v2(call: Call) -> None:
             ssh_context.service, exchange, call.name, call.fresh
         )
         await channel.write([advertise.upload_pack_v2(register)])
+
     while await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, bytes_max) as share:
             async with call.request("clone") as exchange:
@@ -46,6 +47,7 @@ async def fetch_v0(call: Call) -> None:
     async with call.request("refs", kind="refs") as exchange:
         register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
         await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))
+
     if await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:
             async with call.request("clone") as exchange:
@@ -57,6 +59,7 @@ async def fetch_v0(call: Call) -> None:
 async def _answer(
     call: Call, exchange: GitExchange, share: Share, version: int, body: bytes
 ) -> None:
+    """Callers must keep no reference to ``body``, so that its memory can be freed."""
     share.complete()
     answering = answer_fetch(
         exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange)

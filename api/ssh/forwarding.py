@@ -28,11 +28,15 @@ from node.protocol.model.ids import RepoId, TxnId
 from node.service.routing import Elsewhere, require_local
 from node.ssh import ipc
 
-DATA, END, PADDING = b"\x01", b"\x02", b"\x03"
-"""Packet kinds. In a request, ``END`` closes the command's input.
+DATA = b"\x01"
+END = b"\x02"
+"""In a request, this kind of packet closes the command's input.
 In a response, it carries the exit status."""
+PADDING = b"\x03"
+
 DATA_BYTES_MAX = 32 * 1024
-PADDING_BYTES, PADDING_S = 1024, 5.0
+PADDING_BYTES = 1024
+PADDING_S = 5.0
 """Padding keeps the request alive: a client may be silent for hours (S6), but the voter drops a
 stalled request body."""
 _UNLIMITED = 2**62
@@ -65,28 +69,30 @@ async def forward(
     async def body() -> AsyncIterator[bytes]:
         nonlocal spoke
         yield _frame(PADDING)
-        async for packet in _input(channel, min(PADDING_S, ssh_context.config.body_timeout_s / 3)):
+        padding_s = min(PADDING_S, ssh_context.config.body_timeout_s / 3)
+        async for packet in _input(channel, padding_s):
             spoke |= packet.startswith(DATA)
             yield _frame(packet)
 
     config = ssh_context.config
     signed = _Context(
-        to.repository,
-        command,
-        by.key,
-        channel.address,
-        config.client_url,
-        to.read,
-        config.consistency,
-        config.ssh_url,
+        repository=to.repository,
+        command=command,
+        key=by.key,
+        address=channel.address,
+        client_url=config.client_url,
+        read=to.read,
+        consistency=config.consistency,
+        ssh_url=config.ssh_url,
     )
     context = json.dumps(msgspec.to_builtins(signed))
+
     try:
         request = Outgoing(
-            to.repository,
-            "POST",
-            "ssh?",
-            context,
+            repository=to.repository,
+            method="POST",
+            target="ssh?",
+            context=context,
             write=not to.read,
             body=body,
             stand_ins=to.stand_ins,
@@ -100,11 +106,9 @@ async def forward(
                 await channel.write([data])
             raise ConnectionError("the response has no exit status")
     except VoterLost as lost:
-        raise Failed(
-            lost.for_push(ssh_context.config.client_url)
-            if pushes and spoke
-            else f"{lost}; try again"
-        ) from lost
+        if pushes and spoke:
+            raise Failed(lost.for_push(config.client_url)) from lost
+        raise Failed(f"{lost}; try again") from lost
     except (ReadUnavailable, ClientStalled) as error:
         if to.stand_ins and isinstance(error, ReadUnavailable):
             return False
@@ -123,16 +127,21 @@ async def _input(channel: Channel, padding_s: float) -> AsyncIterator[bytes]:
             yield PADDING + bytes(PADDING_BYTES)
         elif ended:
             await asyncio.sleep(padding_at - loop.time())
-        elif (data := await channel.poll(DATA_BYTES_MAX, padding_at)) is not None:
-            ended = not data
-            yield END if ended else DATA + data
+        else:
+            data = await channel.poll(DATA_BYTES_MAX, padding_at)
+            if data is not None:
+                ended = not data
+                yield END if ended else DATA + data
 
 
 async def _packets(pieces: AsyncIterator[bytes]) -> AsyncIterator[tuple[bytes, bytes]]:
     parser = PktParser(_UNLIMITED)
     async for piece in pieces:
         parser.feed(piece)
-        while isinstance(packet := parser.next_packet(), bytes):
+        while True:
+            packet = parser.next_packet()
+            if not isinstance(packet, bytes):
+                break
             if not packet.startswith(PADDING):
                 yield packet[:1], packet[1:]
 
@@ -152,23 +161,20 @@ class ForwardedCommands:
         request.repository = context.repository
         request.consistency = context.consistency
         await self._upstream.consider(scope, context.repository)
+
         with request:
             try:
                 await require_local(context.repository, read=context.read)
             except Elsewhere:
                 raise problem("not-a-voter") from None
+
             pieces = Request(scope, receive).stream()
             first = await anext(pieces)  # sends 100 Continue, which must precede the response
             headers = [(SIGNATURE_HEADER.encode(), b"accepted")]
             await send({"type": "http.response.start", "status": HTTPStatus.OK, "headers": headers})
             status = await self._run(context, txn, _chain(first, pieces), send)
-            await send(
-                {
-                    "type": "http.response.body",
-                    "body": _frame(END + msgspec.json.encode(status)),
-                    "more_body": True,
-                }
-            )
+            await _send_packet(send, END + msgspec.json.encode(status))
+
             # Let the peer close first: a reset could discard data that it has not read yet.
             with suppress(TimeoutError):
                 async with asyncio.timeout(DELIVERY_S):
@@ -181,12 +187,11 @@ class ForwardedCommands:
         loop = asyncio.get_running_loop()
         data, their_data = socket.socketpair()
         exits, their_exits = ipc.pair()
+        config = self._ssh_context.config
         with (
             data,
             exits,
-            closing(
-                Channel(their_data, their_exits, context.address, self._ssh_context.config)
-            ) as channel,
+            closing(Channel(their_data, their_exits, context.address, config)) as channel,
         ):
             data.setblocking(False)
             exits.setblocking(False)
@@ -200,13 +205,7 @@ class ForwardedCommands:
                 channel.when_gone = command.cancel
                 feeding = tasks.create_task(_feed(pieces, data, exits))
                 while output := await loop.sock_recv(data, DATA_BYTES_MAX):
-                    await send(
-                        {
-                            "type": "http.response.body",
-                            "body": _frame(DATA + output),
-                            "more_body": True,
-                        }
-                    )
+                    await _send_packet(send, DATA + output)
                     await asyncio.sleep(0)
                 feeding.cancel()
             if command.cancelled():
@@ -214,10 +213,9 @@ class ForwardedCommands:
             return ipc.receive(exits)[0]
 
     async def _command(self, context: _Context, channel: Channel) -> None:
+        by = Credential(key=context.key)
         try:
-            await self._execute(
-                self._ssh_context, context.command, Credential(key=context.key), channel
-            )
+            await self._execute(self._ssh_context, context.command, by, channel)
         except Failed as failed:
             channel.exit(1, f"ERROR: {failed}")
         except Elsewhere:
@@ -240,6 +238,10 @@ async def _chain(first: bytes, rest: AsyncIterator[bytes]) -> AsyncIterator[byte
     yield first
     async for piece in rest:
         yield piece
+
+
+async def _send_packet(send: Send, packet: bytes) -> None:
+    await send({"type": "http.response.body", "body": _frame(packet), "more_body": True})
 
 
 def _frame(packet: bytes) -> bytes:

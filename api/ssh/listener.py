@@ -37,12 +37,16 @@ SIGN_IN_SURE_S = 10.0
 address, such as a proxy."""
 UNNAMED_MAX = 256
 """The limit on connections from trusted proxies that have not named their client yet."""
-SILENT_S, HEADER_S = 1.0, 10.0
-"""How long a trusted proxy may take to begin and to end its header. Some clients and health checks
-wait for the server's greeting, so a silent connection is served without a header."""
+SILENT_S = 1.0
+"""How long a trusted proxy may take to begin its header. Some clients and health checks wait for
+the server's greeting, so a silent connection is served without a header."""
+HEADER_S = 10.0
+"""How long a trusted proxy may take to end its header."""
 
-POLL_S, CLOSED_POLL_S = 1.0, 0.1
+POLL_S = 1.0
 """How often the node checks whether the port should be open."""
+CLOSED_POLL_S = 0.1
+"""The shorter interval while the port is closed and has no problem."""
 
 log = structlog.get_logger(__name__)
 

@@ -40,12 +40,12 @@ async def negotiate(call: Call, exchange: GitExchange, register: Register, share
     Returns the final request to git, whose response goes to the client."""
     negotiation = _Negotiation(call, exchange, register)
     channel = call.channel
-    async with aclosing(
-        channel.packets(call.ssh_context.config.fetch_request_bytes_max, "the fetch request", share)
-    ) as packets:
+    bytes_max = call.ssh_context.config.fetch_request_bytes_max
+    async with aclosing(channel.packets(bytes_max, "the fetch request", share)) as packets:
         async for packet in packets:
             if packet is Special.FLUSH:
-                await channel.write([await negotiation.flush()])
+                reply = await negotiation.flush()
+                await channel.write([reply])
             elif isinstance(packet, Special):
                 raise BadFetchRequest("a v0 fetch must not contain delimiter packets")
             elif packet == b"done":
@@ -83,37 +83,35 @@ class _Negotiation:
                 self._unchecked.append(line)
             self._haves += 1
             return
+
         if not self._wants:
             # This capability would start the pack too early.
             words = [word for word in line.split(b" ") if word != b"no-done"]
-            self._acknowledges, line = (
-                not {b"multi_ack", b"multi_ack_detailed"}.isdisjoint(words),
-                b" ".join(words),
-            )
+            self._acknowledges = b"multi_ack" in words or b"multi_ack_detailed" in words
+            line = b" ".join(words)
         self.deepens |= line.startswith((b"deepen ", b"deepen-since ", b"deepen-not "))
         self._wants += pkt(line)
 
     def request(self, end: bytes) -> bytes:
-        return b"".join((self._wants, FLUSH_PKT, *map(pkt, (*self._common, *self._unchecked)), end))
+        haves = map(pkt, (*self._common, *self._unchecked))
+        return b"".join((self._wants, FLUSH_PKT, *haves, end))
 
     async def flush(self) -> bytes:
         """Returns the reply to a flush packet, which ends either the wants or a round of haves."""
         if self._wanting:
             self._wanting = False
-            return (
-                b"".join(map(pkt, (await self._call_git(b""))[0])) + FLUSH_PKT
-                if self.deepens
-                else b""
-            )
-        if not (self._acknowledges and self._unchecked) or len(self._unchecked) < min(
-            self._haves / CHECK_SHARE, HAVES_MAX / 2
-        ):
+            if not self.deepens:
+                return b""
+            shallow_lines, _ = await self._call_git(b"")
+            return b"".join(map(pkt, shallow_lines)) + FLUSH_PKT
+
+        if not (self._acknowledges and self._unchecked):
             return NAK
-        new = [
-            line
-            for line in (await self._call_git(FLUSH_PKT))[1]
-            if line.startswith(b"ACK ") and line not in self._acked
-        ]
+        if len(self._unchecked) < min(self._haves / CHECK_SHARE, HAVES_MAX / 2):
+            return NAK
+
+        _, lines = await self._call_git(FLUSH_PKT)
+        new = [line for line in lines if line.startswith(b"ACK ") and line not in self._acked]
         self._acked.update(new)
         self._common |= dict.fromkeys(b"have " + line.split(b" ")[1] for line in new)
         self._unchecked.clear()
@@ -128,6 +126,7 @@ class _Negotiation:
         assert isinstance(asked, Objects), "it begins with a want"
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
+
         parser = PktParser(ssh_context.config.fetch_request_bytes_max)
         before = list[bytes]()
         lines = list[bytes]()

@@ -1,5 +1,4 @@
-"""Serves a push over SSH: advertises the refs, waits for the client, and then uses the same code as
-HTTP."""
+"""Serves a push over SSH: advertises the refs, waits for the client, then proceeds as over HTTP."""
 
 from contextlib import aclosing
 
@@ -16,8 +15,7 @@ PACKING_S = 3600.0
 
 OLD_GIT_HINT = (
     'hint: if git reports "unexpected capabilities^{}", it is older than 2.41 and the clone uses '
-    "SHA-256. Send this first push "
-    "over HTTP, or push to a new repository: "
+    "SHA-256. Send this first push over HTTP, or push to a new repository: "
     "gitquorum repo create --object-format sha256 OWNER/NAME"
 )
 """The hint for a client that hangs up after seeing an empty repository.
@@ -39,6 +37,7 @@ async def push(call: Call) -> str:
     del register  # an idle client must not keep this version of the refs in memory
     if not await channel.more(SILENT_S):
         return hint
+
     with Share(call.ssh_context.budget, config.push_commands_bytes_max) as share:
         async with (
             call.request("refs", shows=False),
@@ -50,14 +49,22 @@ async def push(call: Call) -> str:
             return ""
         if request.sends_pack:
             await channel.more(PACKING_S)
+
         # A truncated pack fails by itself, and a proposed push must finish (``ClientWait``).
         channel.when_gone = None
-        async with call.request(
-            "push", pack=request.object_format if request.sends_pack else None
-        ) as exchange:
+        pack_format = request.object_format if request.sends_pack else None
+        async with call.request("push", pack=pack_format) as exchange:
             await reads.find(service, exchange, call.name)
-            async with aclosing(
-                exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)
-            ) as pack:
-                await answer_push(exchange, service, config, call.name, call.by, request, b"", pack)
+            pack = exchange.body.pieces(config.pack_bytes_max, "the pack", USE_IMPORT)
+            async with aclosing(pack):
+                await answer_push(
+                    exchange,
+                    service,
+                    config,
+                    call.name,
+                    by=call.by,
+                    request=request,
+                    head=b"",
+                    pieces=pack,
+                )
     return ""

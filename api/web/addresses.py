@@ -140,9 +140,10 @@ ADDRESSES = (
 
 def find(method: str, path: str) -> tuple[Address, dict[str, str]] | None:
     """Returns the first matching route, and the named groups of its pattern."""
+    wanted = "GET" if method == "HEAD" else method
     for address in ADDRESSES:
-        if address.method == ("GET" if method == "HEAD" else method) and (
-            found := address.pattern.fullmatch(path)
-        ):
+        if address.method != wanted:
+            continue
+        if found := address.pattern.fullmatch(path):
             return address, found.groupdict("")
     return None

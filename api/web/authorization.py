@@ -109,7 +109,9 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
         req.by = by
         req.who = decision.who
     elif decision.answer is Ruling.UNIDENTIFIED and not secret:
-        req.by, req.who, req.stale_cookie = Credential(), ANONYMOUS, by != Credential()
+        req.by = Credential()
+        req.who = ANONYMOUS
+        req.stale_cookie = by != Credential()
     elif not (address and address.needs is EVERYBODY):
         raise AccessRefused(decision)
 

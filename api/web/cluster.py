@@ -109,16 +109,10 @@ def _outposts(req: PageRequest) -> Sequence[OutpostState]:
 def _own(state: NodeState) -> Line:
     if state.ready:
         return Line(state.node, "good", "this node")
-    words = (
-        "disk failed"
-        if state.failed
-        else "starting"
-        if state.member_state == "member"
-        else state.member_state
-    )
-    return Line(
-        state.node, "bad" if state.failed else "warn", f"{words}, this node", state.waits_for
-    )
+    if state.failed:
+        return Line(state.node, "bad", "disk failed, this node", state.waits_for)
+    words = "starting" if state.member_state == "member" else state.member_state
+    return Line(state.node, "warn", f"{words}, this node", state.waits_for)
 
 
 def _of_peer(peer: PeerState, heard: bool) -> Line:

@@ -236,5 +236,6 @@ async def _with_bar(
         else 0,
         branches=branches(req.register),
     )
-    page.html, page.title = bar + result.html, "" if front else result.title
+    page.html = bar + result.html
+    page.title = "" if front else result.title
     return page

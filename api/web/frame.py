@@ -159,11 +159,13 @@ async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoI
             ):
                 forks.add(name.key)
 
-    possible = (
-        name
-        for name in names
-        if req.found or (listing := lists.get(name.key)) is None or listing.placed_by
-    )
+    def may_be_fork(name: RepositoryName) -> bool:
+        if req.found:
+            return True
+        listing = lists.get(name.key)
+        return listing is None or bool(listing.placed_by)
+
+    possible = filter(may_be_fork, names)
     with suppress(TimeoutError):
         async with asyncio.timeout(FORKS_WAIT_S):
             await asyncio.gather(*map(read, possible))

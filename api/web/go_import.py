@@ -19,11 +19,10 @@ _PAGE = Markup(
 
 
 def repository_of(scope: Scope) -> RepositoryName | None:
-    """Returns the repository that the go command is requesting, or ``None`` for any other
-    request."""
-    if scope["method"] not in ("GET", "HEAD") or b"go-get=1" not in scope["query_string"].split(
-        b"&"
-    ):
+    """Returns the repository that the go command asks for, or ``None`` for any other request."""
+    if scope["method"] not in ("GET", "HEAD"):
+        return None
+    if b"go-get=1" not in scope["query_string"].split(b"&"):
         return None
     try:
         return RepositoryName.parse("/".join(scope["path"].split("/")[1:3]))

@@ -170,10 +170,10 @@ class PageRequest:
     def from_browser(self) -> bool:
         """Whether the client is a browser.
         Checks the user agent too, because Java's HTTP client also accepts HTML."""
-        accept, agent = (self.request.headers.get(name, "") for name in ("accept", "user-agent"))
-        return ("text/html" in accept or accept.startswith("image/")) and not agent.startswith(
-            "Java"
-        )
+        accept = self.request.headers.get("accept", "")
+        agent = self.request.headers.get("user-agent", "")
+        wants_page_or_image = "text/html" in accept or accept.startswith("image/")
+        return wants_page_or_image and not agent.startswith("Java")
 
     @property
     def signed_in(self) -> bool:

@@ -111,9 +111,10 @@ async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[Histor
     If reading them takes several calls, keeps the last batch."""
     since = max(0, until - CHANGES_SHOWN)
     entries: Sequence[HistoryEntry] = ()
-    while since < until and (
-        found := await req.service.inspector.history(req.name, since, until - since, earlier=admin)
-    ):
+    while since < until:
+        found = await req.service.inspector.history(req.name, since, until - since, earlier=admin)
+        if not found:
+            break
         entries = [each for each in found if each.change.base.version < until]
         since = found[-1].change.base.version + 1
     return entries

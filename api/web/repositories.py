@@ -174,9 +174,11 @@ async def _by_name(
             has_more = searched == SEARCHED_MAX or (matches and len(ids) == SHOWN)
             if has_more:
                 break
-            ids += [each] * matches
+            if matches:
+                ids.append(each)
             after = name
-            searched = searched + 1
-    return [
-        Changed(0, each.repository, each.name, 0) for each in await directory.located(ids)
-    ], after if has_more else ""
+            searched += 1
+
+    located = await directory.located(ids)
+    rows = [Changed(0, each.repository, each.name, 0) for each in located]
+    return rows, after if has_more else ""

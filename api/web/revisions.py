@@ -63,8 +63,10 @@ def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
     accepts."""
     word, colon, path = text.partition(":")
     rev = rev_of(register, word or "HEAD")
-    if text and not (colon and rev.oid) and (guessed := guess(register, text))[0].oid:
-        return guessed
+    if text and not (colon and rev.oid):
+        guessed_rev, guessed_path = guess(register, text)
+        if guessed_rev.oid:
+            return guessed_rev, guessed_path
     return rev, path.strip("/")
 
 

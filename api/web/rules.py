@@ -39,10 +39,10 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
             "strict": fields.get("strict") == "yes",
             "bypass": lists.get("bypass", ()),
         }
-        said.append(f"Required statuses{' (strict)' * rule['strict']}: {', '.join(contexts)}.")
-        present = protect_of(req.service.access.state.record(forms.record_of(req))).get(
-            full_pattern(typed), Protection()
-        )
+        heading = "Required statuses (strict)" if rule["strict"] else "Required statuses"
+        said.append(f"{heading}: {', '.join(contexts)}.")
+        record = req.service.access.state.record(forms.record_of(req))
+        present = protect_of(record).get(full_pattern(typed), Protection())
         if present.strict and not rule["strict"]:
             said.append("The rule is no longer strict.")
         if present.bypass and not rule["bypass"]:

@@ -73,11 +73,10 @@ async def run(req: ApiRequest) -> Json:
             result: Any = execute(
                 SCHEMA,
                 document,
-                query.root(),
-                None,
-                asked.variables,
-                asked.operation_name,
-                _resolve,
+                root_value=query.root(),
+                variable_values=asked.variables,
+                operation_name=asked.operation_name,
+                field_resolver=_resolve,
             )
             result = await result if is_awaitable(result) else result
     errors = [_shown(req, error) for error in (result.errors or ())[:ERRORS_MAX]]

@@ -26,7 +26,10 @@ from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.workers.objects.shapes import Json
 
-PAGE_MAX, CALLS_MAX, CALLS_AT_ONCE, BYTES_MAX = 100, 500, 2, 32 * 1024**2
+PAGE_MAX = 100
+BYTES_MAX = 32 * 1024**2
+CALLS_AT_ONCE = 2
+CALLS_MAX = 500
 """One query may send at most ``CALLS_MAX`` REST requests.
 A list of repositories counts as ``PAGE_MAX`` requests."""
 TIMEOUT_S = 30.0
@@ -42,11 +45,16 @@ _CONSTANTS: Json = {
     **dict.fromkeys(("mergeCommitAllowed", "rebaseMergeAllowed", "squashMergeAllowed"), True),
     "parent": None,
 }
-_REPOSITORY = """id:node_id databaseId:id name:name nameWithOwner:full_name description:description url:html_url sshUrl:ssh_url
-    homepageUrl:homepage isPrivate:private isArchived:archived stargazerCount:stargazers_count"""
+_REPOSITORY = (
+    "id:node_id databaseId:id name:name nameWithOwner:full_name description:description "
+    "url:html_url sshUrl:ssh_url homepageUrl:homepage isPrivate:private isArchived:archived "
+    "stargazerCount:stargazers_count"
+)
 _DETAILS = "createdAt:created_at updatedAt:updated_at pushedAt:pushed_at isFork:fork diskUsage:size"
-_RELEASE = """id:node_id databaseId:id name:name tagName:tag_name url:html_url isDraft:draft isPrerelease:prerelease
-    createdAt:created_at publishedAt:published_at"""
+_RELEASE = (
+    "id:node_id databaseId:id name:name tagName:tag_name url:html_url isDraft:draft "
+    "isPrerelease:prerelease createdAt:created_at publishedAt:published_at"
+)
 _NEW = "name:name description:description homepageUrl:homepage teamId:team_id"
 _ANY = Search()
 _QUALIFIERS = (
@@ -158,8 +166,10 @@ class Query:
         )
 
     async def _team(self, organization: str, slug: str) -> Json | None:
-        path = f"/orgs/{organization}/teams/{slug}/members"
-        if "/" in slug or (members := await self._get(path, per_page=PAGE_MAX)) is None:
+        if "/" in slug:
+            return None
+        members = await self._get(f"/orgs/{organization}/teams/{slug}/members", per_page=PAGE_MAX)
+        if members is None:
             return None
         return {"members": {"nodes": [self._owner(each["login"]) for each in members]}}
 
@@ -228,16 +238,16 @@ class Query:
 
         self.spend(PAGE_MAX)
         window = _window(first, after and after.partition(":")[0])
-        only_public = "is:public" in qualifiers or "privacy:public" in qualifiers
-        term = (
-            Term.INTERNAL if "is:internal" in qualifiers else Term.PUBLIC if only_public else None
-        )
+        term = None
+        if "is:internal" in qualifiers:
+            term = Term.INTERNAL
+        elif "is:public" in qualifiers or "privacy:public" in qualifiers:
+            term = Term.PUBLIC
         access = self._req.access_state
         within = listing.having(self._req, term) if term else None
         if search.keys:
-            within = search.narrowed(
-                access, await self._req.service.directory.reach(access, self._req.who)
-            )
+            reach = await self._req.service.directory.reach(access, self._req.who)
+            within = search.narrowed(access, reach)
         wanted = listing.Filter(matches, within)
         found, total, cursor = await listing.select(self._req, owner, wanted, window, after or "")
         nodes = [self._repository(summary(self._req, each), listed=True) for each in found]
@@ -293,13 +303,19 @@ class Query:
                     return (await self._get(path) or {}).get(name)
             return (await self._get(path, local=True) or {}).get(name) if listed else shown[name]
 
+        if may["admin"]:
+            permission = "ADMIN"
+        elif may["push"]:
+            permission = "WRITE"
+        else:
+            permission = "READ"
         return {
             **_renamed(shown, _REPOSITORY),
             **{field: partial(detail, name) for field, name in _pairs(_DETAILS)},
             **_CONSTANTS,
             "owner": lambda: self._owner(shown["owner"]["login"]),
             "visibility": shown["visibility"].upper(),
-            "viewerPermission": "ADMIN" if may["admin"] else "WRITE" if may["push"] else "READ",
+            "viewerPermission": permission,
             "defaultBranchRef": partial(self._ref, path, f"refs/heads/{shown['default_branch']}"),
             "ref": lambda **given: self._ref(path, given["qualifiedName"]),
             "release": lambda **given: self._tagged(path, given["tagName"]),

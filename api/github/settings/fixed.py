@@ -82,10 +82,10 @@ def repository_settings(req: ApiRequest) -> Settings:
     ):
         require_access_control(req)
     level = req.service.status.state().levels.active
-    if asked.visibility == "internal" and (
-        refusal := Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)
-    ):
-        raise invalid(f"{refusal}.")
+    if asked.visibility == "internal":
+        refusal = Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)
+        if refusal:
+            raise invalid(f"{refusal}.")
     return asked
 
 

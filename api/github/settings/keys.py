@@ -52,11 +52,11 @@ async def create(req: ApiRequest) -> Json:
     settings = req.settings(req.register)
     comment = " ".join(asked.key.split()[2:])
     stem = re.sub(r"[^A-Za-z0-9._-]+", "-", asked.title or comment).lstrip("._-")[:60] or "key"
-    name = next(
-        each
-        for number in count(1)
-        if not _is_used(settings, each := stem if number == 1 else f"{stem}-{number}")
-    )
+    name = stem
+    numbers = count(2)
+    while _is_used(settings, name):
+        name = f"{stem}-{next(numbers)}"
+
     key = Key(
         line,
         "read" if asked.read_only else "write",
@@ -95,11 +95,13 @@ async def _with_last_use(req: ApiRequest, keys: Mapping[str, Key]) -> list[Json]
     """Omits ``last_used`` if no use is recorded.
     On GitHub, null means that the key was never used, which no node can know."""
     uses = await req.service.last_uses.of(keys)
-    return [
-        _shown(req, name, key)
-        | ({"last_used": f"{day}T00:00:00Z"} if (day := uses[name].day) else {})
-        for name, key in keys.items()
-    ]
+    listed = []
+    for name, key in keys.items():
+        shown = _shown(req, name, key)
+        if day := uses[name].day:
+            shown["last_used"] = f"{day}T00:00:00Z"
+        listed.append(shown)
+    return listed
 
 
 def _shown(req: ApiRequest, name: str, key: Key) -> Json:

@@ -89,10 +89,13 @@ async def update(req: ApiRequest) -> Json:
         )
     if _ref(req) not in req.register.refs:
         raise records.not_found("Branch not found")
-    if asked.allow_force_pushes and (other := _forbids_force(req)):
-        raise fixed.invalid(
-            f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect."
-        )
+    if asked.allow_force_pushes:
+        other = _forbids_force(req)
+        if other:
+            raise fixed.invalid(
+                f"Cannot allow force pushes: {other} forbids them. See gitquorum repo protect."
+            )
+
     exempt = () if asked.enforce_admins else ("admin",)
     pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
     push = [] if asked.lock_branch else pushers

@@ -55,13 +55,13 @@ async def update(req: ApiRequest) -> Response:
 def _visibility(asked: fixed.Settings, present: Visibility) -> Visibility:
     """Returns the requested visibility.
     Beside ``internal``, clients send either value of ``private``."""
-    if asked.visibility in ("public", "private") and asked.private == (
-        asked.visibility == "public"
-    ):
+    if (asked.visibility, asked.private) in (("public", True), ("private", False)):
         raise fixed.invalid("The fields private and visibility contradict each other.")
-    return asked.visibility or (
-        present if asked.private is None else "private" if asked.private else "public"
-    )
+    if asked.visibility:
+        return asked.visibility
+    if asked.private is None:
+        return present
+    return "private" if asked.private else "public"
 
 
 async def topics(req: ApiRequest) -> Json:

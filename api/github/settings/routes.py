@@ -37,9 +37,9 @@ async def serve(handler: Handler, req: ApiRequest) -> Response:
     content = await handler(req)
     if isinstance(content, Response):
         return content
-    return req.answer(
-        content, 204 if content is None else 201 if req.request.method == "POST" else 200
-    )
+    if content is None:
+        return req.answer(None, 204)
+    return req.answer(content, 201 if req.request.method == "POST" else 200)
 
 
 async def _constant(content: object, req: ApiRequest) -> object:

@@ -21,9 +21,10 @@ from node.access.records import Protection
 from node.workers.objects.shapes import Json
 
 _ANY_APP = (None, -1)
-_LIBRARY, _TOLERANT_LIBRARY = re.compile(r"go-github/v([0-9]{1,4})\b"), 67
-"""The provider's user agent names only its library.
-From this version of the library on, it gets GitHub's responses."""
+_LIBRARY = re.compile(r"go-github/v([0-9]{1,4})\b")
+"""The provider's user agent names only its library."""
+_TOLERANT_LIBRARY = 67
+"""From this version of the library on, the provider gets GitHub's responses."""
 
 
 class _Check(Struct, forbid_unknown_fields=True):

@@ -153,20 +153,18 @@ async def set_member(req: ApiRequest) -> Json:
             isinstance(group, Group)
             and req.access_state.role_among(group.members, account) == "write"
         )
-        return {
-            "members": {
-                account: "admin" if asked.role == "maintainer" else "write" if writes else "read"
-            }
-        }
+        if asked.role == "maintainer":
+            return {"members": {account: "admin"}}
+        return {"members": {account: "write" if writes else "read"}}
 
     await records.edit(req, patch_of, of=team.group)
     return _membership(req, team, account, "admin" if asked.role == "maintainer" else "read")
 
 
 async def remove_member(req: ApiRequest) -> None:
-    await records.edit(
-        req, {"members": {req.parts["account"].lower(): None}}, of=(await _named(req)).group
-    )
+    account = req.parts["account"].lower()
+    team = await _named(req)
+    await records.edit(req, {"members": {account: None}}, of=team.group)
 
 
 async def of_repository(req: ApiRequest) -> list[Json]:
@@ -211,15 +209,13 @@ async def remove_repository(req: ApiRequest) -> None:
 def granted(req: ApiRequest, names: list[str]) -> list[Team]:
     """Converts the groups among ``names`` to teams.
     If a group has no organization, the repository's owner is used."""
-    groups = (
-        (OwnerId(name), record)
-        for name in names
-        if isinstance(record := req.access_state.records.get(name), Group)
-    )
-    return [
-        Team(record.team.organization if record.team else req.name.owner_id, name, record)
-        for name, record in groups
-    ]
+    teams = []
+    for name in names:
+        record = req.access_state.records.get(name)
+        if isinstance(record, Group):
+            organization = record.team.organization if record.team else req.name.owner_id
+            teams.append(Team(organization, OwnerId(name), record))
+    return teams
 
 
 async def groups_of(req: ApiRequest, slugs: list[str]) -> list[str]:
@@ -469,4 +465,5 @@ def _membership(req: ApiRequest, team: Team, account: str, role: str) -> Json:
 
 
 def _url(req: ApiRequest, team: Team) -> str:
-    return f"{req.site_url}{PREFIX}/organizations/{number_of(team.organization)}/team/{number_of(team.group)}"
+    organization = number_of(team.organization)
+    return f"{req.site_url}{PREFIX}/organizations/{organization}/team/{number_of(team.group)}"

@@ -125,18 +125,15 @@ class SnapshotRoutes:
     async def file(self, name: Name, local: Local, sha256: str) -> Response:
         """Streams a large file.
         On failure the body is truncated, and the client notices that the size is wrong."""
-        listed = (await self._service.snapshots.present(name.key, local=local)).files.get(
-            Digest(sha256)
-        )
+        register = await self._service.snapshots.present(name.key, local=local)
+        listed = register.files.get(Digest(sha256))
         if listed is None:
             raise problem(
                 "no-such-path",
                 "The file no longer exists in the repository: take a newer snapshot.",
             )
-        return _stream(
-            truncated_on_error(as_bytes(self._service.files.download(listed.file, 0))),
-            "application/octet-stream",
-        )
+        chunks = as_bytes(self._service.files.download(listed.file, 0))
+        return _stream(truncated_on_error(chunks), "application/octet-stream")
 
 
 async def _pages(snapshot: Snapshot) -> AsyncIterator[bytes]:

@@ -70,9 +70,8 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
             )
     if successor and fields.get("previewed", successor) != successor:
         fields = {field: value for field, value in fields.items() if field != "sure"}
-    message += " This is your own account, so you will lose access to this page." * (
-        name == req.who.holder
-    )
+    if name == req.who.holder:
+        message += " This is your own account, so you will lose access to this page."
     details = {
         "headings": HEADINGS,
         "effects": effects,

@@ -97,6 +97,7 @@ async def _add(req: PageRequest, fields: Fields) -> Page:
 
 
 async def _test(req: PageRequest, fields: Fields) -> None:
-    reception = await req.service.hooks.test(req.by, name := fields.get("name", ""))
+    name = fields.get("name", "")
+    reception = await req.service.hooks.test(req.by, name)
     if not reception.ok:
         raise NotDone(f"The test of {name} failed: {reception.summary}.")

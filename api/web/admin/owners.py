@@ -72,9 +72,8 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     present = state.present_owner(wanted)
     rest = "".join(examined[EXAMINED_MAX:])
     found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
-    rows = (
-        (name, record) for name in found if isinstance(record := state.record(name), _KINDS[noun])
-    )
+    with_records = ((name, state.record(name)) for name in found)
+    rows = ((name, record) for name, record in with_records if isinstance(record, _KINDS[noun]))
     values: dict[str, Any] = {
         "names": paging.listed(req, "names", rows, rest),
         "count": None if start or rest else len(found),
@@ -120,11 +119,12 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             "MAY": account.MAY,
             "DAYS": account.DAYS,
         }
-        values["logins"] = [
-            (issuer := links.issuer_of(label), subject, links.further_label(issuer, subject))
-            for label, subject in sorted(record.links.items())
-        ]
-        values["tokens"] = tokens = paging.entries(req, "tokens", record.tokens)
+        values["logins"] = []
+        for label, subject in sorted(record.links.items()):
+            issuer = links.issuer_of(label)
+            values["logins"].append((issuer, subject, links.further_label(issuer, subject)))
+        tokens = paging.entries(req, "tokens", record.tokens)
+        values["tokens"] = tokens
         values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
     else:
         issuers = {
