@@ -26,8 +26,7 @@ Pieces = AsyncGenerator[bytes | Stored, None]
 
 @dataclass(frozen=True, slots=True)
 class Part:
-    """The bytes of a file that a response contains: from ``first`` up to, but not including,
-    ``end``."""
+    """The bytes of a file in a response: from ``first`` up to, but not including, ``end``."""
 
     first: int
     end: int
@@ -64,18 +63,18 @@ class Part:
                 if start < stop and at >= self.end:
                     if isinstance(piece, Stored):
                         last = os.pread(piece.file.fileno(), 1, piece.at + stop - 1)
-                        stop = stop - 1
+                        stop -= 1
                     else:
                         last = piece[start:stop]
                         stop = start
                 if start < stop:
-                    yield (
-                        Stored(piece.file, piece.at + start, stop - start)
-                        if isinstance(piece, Stored)
-                        else piece[start:stop]
-                    )
+                    if isinstance(piece, Stored):
+                        yield Stored(piece.file, piece.at + start, stop - start)
+                    else:
+                        yield piece[start:stop]
                 if self.end <= at and self.end < self.size_bytes:
                     break
+
         if at < self.end:
             raise FetchFailed(f"the file ended after {at:,} of {self.size_bytes:,} bytes")
         if last:
@@ -92,11 +91,14 @@ def part_of(headers: Mapping[bytes, bytes], size_bytes: int, etag: str) -> Part:
     found = _RANGE.fullmatch(headers.get(b"range", b"").strip())
     if found is None or headers.get(b"if-range", etag.encode()).strip() != etag.encode():
         return whole
+
     first, last, suffix = (int(each) if each else None for each in found.groups())
     if first is None:
         first = max(size_bytes - (suffix or 0), 0)
-    if (last is not None and last < first) or (suffix and not size_bytes):
+    is_reversed = last is not None and last < first
+    if is_reversed or (suffix and not size_bytes):
         return whole
     if first >= size_bytes:
         raise Problem(BAD_RANGE, headers={"Content-Range": f"bytes */{size_bytes}"})
-    return Part(first, size_bytes if last is None else min(last + 1, size_bytes), size_bytes)
+    end = size_bytes if last is None else min(last + 1, size_bytes)
+    return Part(first, end, size_bytes)

@@ -55,28 +55,20 @@ class Replicate:
         await answer(scope, receive, send)
 
     async def _replicate(self, kind: str, request: Request) -> Response:
-        answered = await self._direct.serve(
-            kind,
-            await self._envelope(
-                request, VOUCHER_BYTES_MAX if kind == VOUCHER else POSTED_BYTES_MAX
-            ),
-        )
-        if answered.content_type == "application/problem+json" and isinstance(answered.body, bytes):
-            about = {"instance": request.url.path, "request_id": request.state.request_id}
-            said = json.dumps({**json.loads(answered.body), **about})
-            again = (
-                {}
-                if answered.retry_after_s is None
-                else {"Retry-After": str(answered.retry_after_s)}
-            )
-            return Response(
-                said, status_code=answered.status, media_type=answered.content_type, headers=again
-            )
-        if isinstance(answered.body, bytes):
-            return Response(
-                answered.body, status_code=answered.status, media_type=answered.content_type
-            )
-        return ByteStream(answered.body, answered.status, answered.content_type)
+        bytes_max = VOUCHER_BYTES_MAX if kind == VOUCHER else POSTED_BYTES_MAX
+        envelope = await self._envelope(request, bytes_max)
+        answered = await self._direct.serve(kind, envelope)
+        if not isinstance(answered.body, bytes):
+            return ByteStream(answered.body, answered.status, answered.content_type)
+        if answered.content_type != "application/problem+json":
+            return Response(answered.body, answered.status, media_type=answered.content_type)
+
+        about = {"instance": request.url.path, "request_id": request.state.request_id}
+        said = json.dumps({**json.loads(answered.body), **about})
+        headers = {}
+        if answered.retry_after_s is not None:
+            headers["Retry-After"] = str(answered.retry_after_s)
+        return Response(said, answered.status, headers, media_type=answered.content_type)
 
     async def _envelope(self, request: Request, bytes_max: int) -> bytes:
         size = 0

@@ -54,7 +54,8 @@ async def update_ref(
 ) -> tuple[CallResult, Outcome | None]:
     """Updates ``ref`` (or the default branch) by compare-and-set.
     The outcome is ``None`` if the ref is already up to date."""
-    async with req.backend.turns.turn(RepoId(f"{(await req.target()).key} {ref}"), req.client):
+    repository = await req.target()
+    async with req.backend.turns.turn(RepoId(f"{repository.key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
             await req.read_repository()
             name = ref or req.register.head
@@ -63,6 +64,7 @@ async def update_ref(
             result = await build(name, old)
             if result.oid == old:
                 return result, None
+
             command = Command(name, Oid(old or ZERO_OID), Oid(result.oid or ZERO_OID))
             outcome = await _push(req, [command], result, key())
             if outcome.kind is not OutcomeKind.REJECTED:
@@ -84,7 +86,8 @@ async def write_ref(req: ApiRequest, ref: RefName | None, build: Build) -> CallR
 
 async def store(req: ApiRequest, result: CallResult) -> None:
     """Stores objects on a quorum without moving a ref."""
-    require_committed(req, await _push(req, [], result, None))
+    outcome = await _push(req, [], result, key=None)
+    require_committed(req, outcome)
 
 
 def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
@@ -96,9 +99,8 @@ def require_committed(req: ApiRequest, outcome: Outcome | None) -> None:
             req.headers |= position_headers(outcome.position)
             notes = notes_of(outcome)
             if notes:
-                req.headers[NOTES_HEADER] = ". ".join(
-                    filter(None, (req.headers.get(NOTES_HEADER), *notes))
-                )
+                earlier = req.headers.get(NOTES_HEADER)
+                req.headers[NOTES_HEADER] = ". ".join(filter(None, (earlier, *notes)))
         case OutcomeKind.UNKNOWN:
             url = req.site_url + transaction_path(outcome)
             raise Problem(UNKNOWN, fields={"transaction_id": outcome.txn, "transaction_url": url})
@@ -113,19 +115,16 @@ async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes
     See ``NewTag.push``."""
     output = _HookOutput()
     txn = take_txn(req.request.scope)
-    request = PushRequest(
-        await req.target(), commands, _chunks(pack), atomic=True, say=output.add, txn=txn
-    )
+    name = await req.target()
+    request = PushRequest(name, commands, _chunks(pack), atomic=True, say=output.add, txn=txn)
     # The node has built the pack, so a client's size limit does not apply, and another release's
     # lost file is no obstacle.
     request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
     with _as_problems():
         outcome = await req.service.pushes.push_release(request, req.by)
-    return (
-        replace(outcome, reason=output.explain(outcome).rstrip("."))
-        if outcome.kind is OutcomeKind.REJECTED
-        else outcome
-    )
+    if outcome.kind is OutcomeKind.REJECTED:
+        return replace(outcome, reason=output.explain(outcome).rstrip("."))
+    return outcome
 
 
 async def _push(
@@ -141,11 +140,11 @@ async def _push(
         txn = take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
         outcome = await req.service.pushes.push(request, req.by)
-    if (
-        outcome.kind is OutcomeKind.REJECTED
-        and outcome.code_of(_first_rejection(outcome)[0]) not in _STALE
-    ):
-        raise problem("push-refused", output.explain(outcome))
+
+    if outcome.kind is OutcomeKind.REJECTED:
+        ref, _ = _first_rejection(outcome)
+        if outcome.code_of(ref) not in _STALE:
+            raise problem("push-refused", output.explain(outcome))
     return outcome
 
 
@@ -159,7 +158,9 @@ class _HookOutput:
         self._text = (self._text + text)[:HOOK_OUTPUT_MAX]
 
     def explain(self, rejected: Outcome) -> str:
-        return f"{': '.join(_first_rejection(rejected))}. {' '.join(self._text.split())}".strip()
+        ref, reason = _first_rejection(rejected)
+        output = " ".join(self._text.split())
+        return f"{ref}: {reason}. {output}".strip()
 
 
 def _first_rejection(outcome: Outcome) -> tuple[str, str]:

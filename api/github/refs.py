@@ -46,9 +46,8 @@ async def branches(req: ApiRequest) -> Response:
         return ref.startswith("refs/heads/") and (wanted is None or wanted == protected(ref))
 
     def shown(ref: RefName) -> Json:
-        return short_ref(req.api_url, ref, req.register.refs[ref].oid) | {
-            "protected": protected(ref)
-        }
+        oid = req.register.refs[ref].oid
+        return short_ref(req.api_url, ref, oid) | {"protected": protected(ref)}
 
     names = await _page(req, req.paging(), is_listed, is_slow=wanted is not None)
     characters = "".join(names)  # the time to match patterns grows with the length of the names
@@ -60,21 +59,19 @@ async def branch(req: ApiRequest) -> Response:
     ref = RefName(f"refs/heads/{name}")
     found = req.register.refs.get(ref)
     if not found:
-        raise (
-            not_offered(req.request.scope["path"])
-            if "/protection" in name
-            else problem("content-absent", "Branch not found")
-        )
+        if "/protection" in name:
+            raise not_offered(req.request.scope["path"])
+        raise problem("content-absent", "Branch not found")
+
     result = await req.run("summary", Rev(name, found.oid))
     url = f"{req.api_url}/branches/{escaped(name)}"
     protected = _protection(req)(ref)
+    commit = result.body
+    if result.compressed:
+        commit = await asyncio.to_thread(b"".join, inflated(result.body))
     shown = {
         "name": name,
-        "commit": Raw(
-            await asyncio.to_thread(b"".join, inflated(result.body))
-            if result.compressed
-            else result.body
-        ),
+        "commit": Raw(commit),
         "_links": {"self": url, "html": f"{req.web_url}/files/{escaped(ref)}"},
         "protected": protected,
         "protection": {
@@ -90,10 +87,11 @@ async def tags(req: ApiRequest) -> Response:
     names = await _page(
         req, req.paging(), lambda ref: ref.startswith("refs/tags/"), newest_first=True
     )
-    peeled = tuple(
-        (ref, req.register.refs[ref].peeled or req.register.refs[ref].oid) for ref in names
-    )
-    return req.answer(await req.run("tags", refs=peeled) if names else [])
+    if not names:
+        return req.answer([])
+    refs = req.register.refs
+    peeled = tuple((ref, refs[ref].peeled or refs[ref].oid) for ref in names)
+    return req.answer(await req.run("tags", refs=peeled))
 
 
 async def one(req: ApiRequest) -> Response:
@@ -111,13 +109,14 @@ async def matching(req: ApiRequest, *, required: bool = False) -> Response:
     names = await _page(req, paging, lambda ref: ref.startswith(prefix))
     if required and not names and paging.page == 1:
         raise problem("content-absent", "Not Found")
-    return req.answer(
-        await req.run("refs", refs=tuple((ref, req.register.refs[ref].oid) for ref in names))
-    )
+    refs = tuple((ref, req.register.refs[ref].oid) for ref in names)
+    return req.answer(await req.run("refs", refs=refs))
 
 
 async def one_or_matching(req: ApiRequest) -> Response:
-    return await (one(req) if _named(req) in req.register.refs else matching(req, required=True))
+    if _named(req) in req.register.refs:
+        return await one(req)
+    return await matching(req, required=True)
 
 
 async def create(req: ApiRequest) -> Response:
@@ -135,12 +134,12 @@ async def create(req: ApiRequest) -> Response:
 async def update(req: ApiRequest) -> Response:
     async def build(ref: RefName, old: str) -> CallResult:
         _must_exist(old)
-        return await req.run(
-            "set_ref", base=NO_REV if asked.force else Rev(ref, old), refs=((ref, asked.sha),)
-        )
+        base = NO_REV if asked.force else Rev(ref, old)
+        return await req.run("set_ref", base=base, refs=((ref, asked.sha),))
 
     asked = req.decode_body(_Update)
-    return req.answer(await write_ref(req, check_writable_ref(_named(req)), build))
+    result = await write_ref(req, check_writable_ref(_named(req)), build)
+    return req.answer(result)
 
 
 async def delete(req: ApiRequest) -> Response:
@@ -148,7 +147,8 @@ async def delete(req: ApiRequest) -> Response:
         _must_exist(old)
         return CallResult()
 
-    return req.answer(await write_ref(req, check_deletable_ref(_named(req)), build), 204)
+    result = await write_ref(req, check_deletable_ref(_named(req)), build)
+    return req.answer(result, 204)
 
 
 def _must_exist(oid: str) -> None:
@@ -162,11 +162,13 @@ def _named(req: ApiRequest) -> RefName:
 
 def rules_for(req: ApiRequest, ref: str) -> list[Rule]:
     """Returns the protection rules that cover a branch."""
-    return [
-        rule
-        for rule in req.rules
-        if lookup({req.register.head if rule.pattern == "HEAD" else rule.pattern: "yes"})(ref)
-    ]
+    covering = []
+    for rule in req.rules:
+        pattern = req.register.head if rule.pattern == "HEAD" else rule.pattern
+        covers = lookup({pattern: "yes"})
+        if covers(ref):
+            covering.append(rule)
+    return covering
 
 
 def _required_checks(rules: list[Rule]) -> Json:
@@ -186,11 +188,9 @@ def _required_checks(rules: list[Rule]) -> Json:
 def _protection(req: ApiRequest) -> Callable[[str], bool]:
     """Returns a predicate: whether a protection rule covers a given branch.
     The default branch is always covered."""
-    patterns = (
-        set()
-        if req.service.access.open
-        else {req.register.head, *(rule.pattern for rule in req.rules)}
-    )
+    patterns: set[str] = set()
+    if not req.service.access.open:
+        patterns = {req.register.head, *(rule.pattern for rule in req.rules)}
     covered = lookup(dict.fromkeys(patterns, "yes"))
     return lambda ref: bool(covered(ref))
 
@@ -213,11 +213,10 @@ async def _page(
             reverse=newest_first,
         )
 
-    names = (
-        await asyncio.to_thread(select)
-        if is_slow or len(req.register.refs) > REFS_INLINE_MAX
-        else select()
-    )
+    if is_slow or len(req.register.refs) > REFS_INLINE_MAX:
+        names = await asyncio.to_thread(select)
+    else:
+        names = select()
     req.link(paging, len(names))
     return names[paging.window]
 

@@ -101,8 +101,7 @@ class Backend:
             wait_s=Timing().limit_s,
             each="ref",
         )
-        """A write waits for the one before it, which gives up by itself if the voters are
-        silent."""
+        """A write waits for the previous one, which gives up by itself if the voters are silent."""
         self.lists = ConcurrencyLimiter(
             "lists", at_once=4, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
@@ -133,11 +132,11 @@ class Backend:
         )
         req.who = getattr(request.state, "who", ANONYMOUS)
         req.client = client_of(self.service.access, req.who, request.scope)
-        size = (
-            BODY_BYTES_MAX
-            if "transfer-encoding" in request.headers
-            else int(request.headers.get("content-length", "0"))
-        )
+
+        if "transfer-encoding" in request.headers:
+            size = BODY_BYTES_MAX
+        else:
+            size = int(request.headers.get("content-length", "0"))
         with Share(self._budget, BODY_COPIES * size) as share:
             if streams:
                 pass  # the handler reads the body, which may be large
@@ -184,11 +183,9 @@ class ApiRequest(PageRequest):
     @property
     def rules(self) -> list[Rule]:
         """The protection rules that apply to the repository, including its owner's."""
-        return (
-            []
-            if self.service.access.open
-            else rules_of(self.access_state, self.register.repository)
-        )
+        if self.service.access.open:
+            return []
+        return rules_of(self.access_state, self.register.repository)
 
     async def read_repository(self, fresh: Freshness = LATEST) -> None:
         """Reads the repository into ``register``.
@@ -284,10 +281,9 @@ class ApiRequest(PageRequest):
         return value
 
     def paging(self, default: int = 30) -> Paging:
-        return Paging(
-            self.number("page", 1, PAGES_MAX),
-            self.number("per_page", 0, max(100, default)) or default,
-        )
+        page = self.number("page", 1, PAGES_MAX)
+        size = self.number("per_page", 0, max(100, default))
+        return Paging(page, size or default)
 
     def page_of(self, items: Sequence[Item]) -> Sequence[Item]:
         """Returns the requested page of a list, and sets the ``Link`` header."""
@@ -310,9 +306,8 @@ class ApiRequest(PageRequest):
         )
         login = "" if self.reads else self.login
         more["own_urls"] = self.site_url, self.config.client_url, self.config.ssh_url
-        result = await run_job(
-            self, partial(call, base=base.word, base_oid=base.oid, login=login, **more), rev, path
-        )
+        job_of = partial(call, base=base.word, base_oid=base.oid, login=login, **more)
+        result = await run_job(self, job_of, rev, path)
         if result.problem:
             raise problem(result.problem, result.detail)
         return result
@@ -324,7 +319,9 @@ class ApiRequest(PageRequest):
         if total is None:
             pages["next"] = paging.page + 1
         elif total > paging.window.stop:
-            pages |= {"next": paging.page + 1, "last": -(-total // paging.size)}
+            last_page = (total + paging.size - 1) // paging.size
+            pages |= {"next": paging.page + 1, "last": last_page}
+
         url = self.site_url + quote(self.request.scope["path"])
         query = dict(self.request.query_params)
         query.pop("after", None)

@@ -60,10 +60,8 @@ class Lfs:
                 exchange.log_entry.refuse(what)
                 # A started response is left truncated, so that the client detects the failure.
                 if not exchange.started:
-                    await _refuse(
-                        exchange,
-                        for_batch(error) if scope["path"].endswith("/objects/batch") else what,
-                    )
+                    is_batch = scope["path"].endswith("/objects/batch")
+                    await _refuse(exchange, for_batch(error) if is_batch else what)
         except ClientStalled as stalled:
             exchange.log_entry.record("left", str(stalled))
 
@@ -100,14 +98,8 @@ async def _refuse(exchange: GitExchange, what: Problem) -> None:
     headers = dict(what.headers)
     if what.kind.retry_after_s:
         headers["Retry-After"] = str(what.kind.retry_after_s)
-    said = msgspec.json.encode(
-        {
-            "message": printable_lines(what.detail or what.kind.advice),
-            "request_id": exchange.log_entry.request_id,
-        }
-    )
-    sent = [
-        *NO_CACHE,
-        *((name.lower().encode(), value.encode()) for name, value in headers.items()),
-    ]
-    await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, said, sent)
+    sent = [(name.lower().encode(), value.encode()) for name, value in headers.items()]
+
+    message = printable_lines(what.detail or what.kind.advice)
+    body = msgspec.json.encode({"message": message, "request_id": exchange.log_entry.request_id})
+    await exchange.answer(HTTPStatus(what.kind.status), MEDIA_TYPE, body, [*NO_CACHE, *sent])

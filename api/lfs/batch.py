@@ -45,7 +45,11 @@ async def batch(call: Call) -> None:
     await call.admit(RIGHTS[asked.operation], asked.operation, read=True)
     if asked.transfers and "basic" not in asked.transfers:
         raise problem("invalid-request", "only the basic transfer adapter is supported")
-    register = await (call.newest_register() if asked.operation == "upload" else call.register())
+
+    if asked.operation == "upload":
+        register = await call.newest_register()
+    else:
+        register = await call.register()
     files = [LargeFile(Digest(each.oid), each.size) for each in asked.objects]
     link = action(
         call.service.access,
@@ -64,7 +68,8 @@ async def batch(call: Call) -> None:
     for file in files:
         answer: dict[str, Any] = {"oid": file.sha256, "size": file.size_bytes}
         if refusal := refusals.get(file):
-            answer["error"] = {"code": refusal[0], "message": refusal[1]}
+            status, message = refusal
+            answer["error"] = {"code": status, "message": message}
         elif file in refusals:
             actions = {asked.operation: {**link, "href": f"{link['href']}/objects/{file.sha256}"}}
             answer |= {"authenticated": True, "actions": actions}
@@ -78,10 +83,8 @@ async def _uploads(
     """Returns an error for each file that is refused, and ``None`` for each file to upload.
     Omits already stored files."""
     register = await call.service.files.adopt(register, {file.sha256 for file in files}, by=call.by)
-    problems = {
-        file: error and problem_of(error)
-        for file, error in (await call.service.files.offer(register, files)).items()
-    }
+    errors = await call.service.files.offer(register, files)
+    problems = {file: error and problem_of(error) for file, error in errors.items()}
     return {
         file: (what.kind.status, what.detail) if what else None for file, what in problems.items()
     }
@@ -91,17 +94,12 @@ async def _downloads(
     call: Call, register: Register, files: list[LargeFile]
 ) -> dict[LargeFile, tuple[int, str] | None]:
     require_complete(register)
-    found = await call.service.files.relatives.find(
-        register, [file.sha256 for file in files], call.by
-    )
+    hashes = [file.sha256 for file in files]
+    found = await call.service.files.relatives.find(register, hashes, call.by)
+
     name = call.service.access.state.lists.shown(register)
-    absent = (
-        404,
-        (
-            f"{name} does not have this large file: in a clone that has it, "
-            "run git lfs push --all origin"
-        ),
-    )
+    advice = "in a clone that has it, run git lfs push --all origin"
+    absent = (404, f"{name} does not have this large file: {advice}")
     return {file: None if file.sha256 in found else absent for file in files}
 
 

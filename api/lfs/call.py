@@ -54,9 +54,8 @@ class Call:
         return who
 
     async def register(self) -> Register:
-        return await reads.read(
-            self.service, self.exchange, self.name, reads.freshness(self.exchange)
-        )
+        fresh = reads.freshness(self.exchange)
+        return await reads.read(self.service, self.exchange, self.name, fresh)
 
     async def newest_register(self) -> Register:
         """Reads for a write, which ignores a weaker consistency.
@@ -67,14 +66,12 @@ class Call:
     async def json(self, shape: type[T]) -> T:
         """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot
         abuse a saved password."""
-        if (
-            self.exchange.headers.get(b"content-type", b"").partition(b";")[0].strip().lower()
-            != MEDIA_TYPE
-        ):
+        media_type, _, _ = self.exchange.headers.get(b"content-type", b"").partition(b";")
+        if media_type.strip().lower() != MEDIA_TYPE:
             raise problem("unsupported-media-type", f"send {MEDIA_TYPE.decode()}")
-        body = b"".join(
-            [piece async for piece in self.exchange.body.pieces(JSON_BYTES_MAX, "the request")]
-        )
+
+        pieces = self.exchange.body.pieces(JSON_BYTES_MAX, "the request")
+        body = b"".join([piece async for piece in pieces])
         try:
             return msgspec.json.decode(decode(body, "The request body"), type=shape)
         except msgspec.ValidationError as error:
@@ -105,6 +102,7 @@ class Call:
 def shown(scope: Scope) -> list[str]:
     """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` adds
     one, which is common in CI."""
-    return [
-        value.decode("latin-1") for header, value in scope["headers"] if header == b"authorization"
-    ][:1]
+    for header, value in scope["headers"]:
+        if header == b"authorization":
+            return [value.decode("latin-1")]
+    return []

@@ -55,11 +55,11 @@ async def lock(call: Call) -> None:
 async def unlock(call: Call, number: str) -> None:
     await call.admit(Right.WRITE)
     force = (await call.json(_Unlock)).force
-    found = next(
-        (each for each in (await call.newest_register()).locks.values() if each.id == number), None
-    )
+    register = await call.newest_register()
+    found = next((each for each in register.locks.values() if each.id == number), None)
     if found is None:
         raise lfs_problem("lock-absent")
+
     outcome = await call.service.locks.unlock(call.name, found, by=call.by, force=force)
     if outcome.kind is OutcomeKind.REJECTED:
         raise lfs_problem("lock-absent")
@@ -72,14 +72,13 @@ async def index(call: Call) -> None:
     public repository."""
     await call.admit(Right.READ, "locks")
     try:
-        asked = msgspec.convert(
-            dict(parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)),
-            _Page,
-            strict=False,
-        )
+        query = parse_qsl(call.scope["query_string"].decode(), max_num_fields=16)
+        asked = msgspec.convert(dict(query), _Page, strict=False)
     except (ValueError, msgspec.ValidationError) as error:
         raise problem("invalid-request", "invalid query string") from error
-    locks, following = _page((await call.register()).locks.values(), asked)
+
+    register = await call.register()
+    locks, following = _page(register.locks.values(), asked)
     await call.answer({"locks": [_shown(call, each) for each in locks], **following})
 
 
@@ -88,12 +87,12 @@ async def verify(call: Call) -> None:
     A 404 or 501 makes git-lfs disable this check in the clone."""
     who = await call.admit(Right.WRITE)
     asked = await call.json(_Page)
-    locks, following = _page((await call.newest_register()).locks.values(), asked)
+    register = await call.newest_register()
+    locks, following = _page(register.locks.values(), asked)
+
     is_ours = partial(owns_lock, call.service.access.state, who)
-    ours, theirs = (
-        [_shown(call, each) for each in locks if is_ours(each.holder) is own]
-        for own in (True, False)
-    )
+    ours = [_shown(call, each) for each in locks if is_ours(each.holder)]
+    theirs = [_shown(call, each) for each in locks if not is_ours(each.holder)]
     await call.answer({"ours": ours, "theirs": theirs, **following})
 
 
@@ -105,7 +104,8 @@ def _page(locks: Iterable[Lock], asked: _Page) -> tuple[list[Lock], dict[str, st
         if each.path > asked.cursor and asked.path in ("", each.path) and asked.id in ("", each.id)
     )
     found = heapq.nsmallest(limit + 1, fitting, key=attrgetter("path"))
-    return found[:limit], {"next_cursor": found[limit - 1].path} if len(found) > limit else {}
+    following = {"next_cursor": found[limit - 1].path} if len(found) > limit else {}
+    return found[:limit], following
 
 
 def _shown(call: Call, lock: Lock) -> dict[str, Any]:

@@ -22,11 +22,12 @@ async def upload(call: Call, sha256: str) -> None:
     length = exchange.headers.get(b"content-length", b"")
     if not (length.isdigit() and len(length) < 19) or b"content-encoding" in exchange.headers:
         raise lfs_problem("length-required")
+
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
-        call.committed(
-            await call.service.files.upload(await call.newest_register(), file, pieces, by=call.by)
-        )
+        register = await call.newest_register()
+        outcome = await call.service.files.upload(register, file, pieces, by=call.by)
+        call.committed(outcome)
     await call.answer({})
 
 
@@ -36,18 +37,19 @@ async def download(call: Call, sha256: str) -> None:
     name = Digest(sha256)
     register = await call.register()
     require_complete(register)
-    file = (await call.service.files.relatives.find(register, [name], call.by)).get(name)
+    found = await call.service.files.relatives.find(register, [name], call.by)
+    file = found.get(name)
     if file is None:  # a hash alone must not give access to another repository's file (L3)
         raise lfs_problem("file-absent")
+
     etag = f'"{sha256}"'
     part = part_of(exchange.headers, file.size_bytes, etag)
     headers = [*NO_CACHE, *UNTRUSTED, (b"etag", etag.encode()), *part.headers]
 
     async def answer() -> None:
-        async with aclosing(
-            part.cut(call.service.files.download(file, part.first), part.first)
-        ) as pieces:
-            # Read first, so failure can set the status.
+        content = call.service.files.download(file, part.first)
+        async with aclosing(part.cut(content, part.first)) as pieces:
+            # Read before sending headers, so that a failure can still set the status.
             piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")
             await exchange.start(part.status, b"application/octet-stream", headers)
             while piece:

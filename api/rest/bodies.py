@@ -53,6 +53,7 @@ async def read_body(
     declared = request.headers.get("content-length", "")
     if declared.isdecimal() and int(declared[:20]) > bytes_max:
         raise too_large(bytes_max)
+
     parts: list[bytes] = []
     size = 0
     try:
@@ -62,9 +63,10 @@ async def read_body(
                 message = await request.receive()
                 if message["type"] == "http.disconnect":
                     raise ClientDisconnect
-                parts.append(message.get("body", b""))
-                size += len(parts[-1])
-                arrived(len(parts[-1]))
+                part = message.get("body", b"")
+                parts.append(part)
+                size += len(part)
+                arrived(len(part))
                 more = message.get("more_body", False)
                 if size > bytes_max:
                     raise too_large(bytes_max)
@@ -80,8 +82,7 @@ def too_large(bytes_max: int) -> Problem:
 
 
 def check_media_type(request: Request) -> None:
-    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in a Unicode
-    encoding."""
+    """Raises ``Problem`` (415) unless the body is declared to be plain JSON in Unicode."""
     media, _, parameters = request.headers.get("content-type", "").partition(";")
     charset = parameters.strip().lower().replace('"', "")
     if media.strip().lower() != "application/json" or not _UNICODE.fullmatch(charset):

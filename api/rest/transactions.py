@@ -1,5 +1,4 @@
-"""``GET /transactions/{id}``: the outcome of one request, as far as this node or any peer knows
-it."""
+"""``GET /transactions/{id}``: the outcome of one request, as far as any node knows it."""
 
 from dataclasses import replace
 from typing import Annotated
@@ -80,15 +79,11 @@ class TransactionRoutes:
         ``base``, any node can report the outcome even if no record is left. The URL returned for an
         unknown outcome includes both parameters."""
         admin = is_admin(self._service.access, request)
-        record = await find(
-            self._service,
-            by(request),
-            check_txn_id(transaction_id),
-            base_of(repo, base),
-            admin=admin,
-        )
+        txn = check_txn_id(transaction_id)
+        record = await find(self._service, by(request), txn, base_of(repo, base), admin=admin)
         if record is None:
             raise problem("transaction-absent")
+
         shown = state_of(record)
         access = self._service.access.state
         if right_of(access, request.state.who, record.repository) >= Right.FETCH:
@@ -111,22 +106,21 @@ async def find(
     hidden from the caller. Both cases take the same steps, so a client cannot tell them apart.
     Raises the same errors as ``Outcomes.at``."""
     judged_by = service.access.state
-    # The client has given a name in place of the ID.
     if base is not None and not judged_by.lists.get(base.repository):
-        base = replace(
-            base,
-            repository=judged_by.lists.id_of(judged_by.detour(base.repository) or base.repository),
-        )
+        # The client has given a name in place of the ID.
+        name = judged_by.detour(base.repository) or base.repository
+        base = replace(base, repository=judged_by.lists.id_of(name))
+
     record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if base is not None:
         open_there = record is None or (
             record.outcome is OutcomeKind.UNKNOWN and record.repository == base.repository
         )
-        return (
-            _with_outcome(record, await service.outcomes.at(txn, base, by=by))
-            if open_there
-            else record
-        )
+        if not open_there:
+            return record
+        found = await service.outcomes.at(txn, base, by=by)
+        return _with_outcome(record, found)
+
     if record is None:
         await _confirm_rights(service.access, by)
         if service.access.state is not judged_by:

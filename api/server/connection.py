@@ -75,6 +75,10 @@ class ConnectionPhase(Enum):
     """Waiting for the client to disconnect. Further input is discarded."""
 
 
+_BEFORE_BODY = (ConnectionPhase.IDLE, ConnectionPhase.HEAD)
+_AFTER_BODY = (ConnectionPhase.ANSWER, ConnectionPhase.DISCARDING)
+
+
 class Connections:
     """All connections of one server. Decides which are admitted and which have waited too long."""
 
@@ -97,7 +101,8 @@ class Connections:
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
-        self.refused += not admitted
+        if not admitted:
+            self.refused += 1
         return admitted
 
     @property
@@ -119,7 +124,8 @@ class Connections:
         excess = len(self.served) - self.limits.connections_max * self.limits.crowded_share
         for connection in sorted(self.served, key=lambda each: each.since):
             connection.check(now, crowded=excess > 0)
-            excess -= connection.transport.is_closing()
+            if connection.transport.is_closing():
+                excess -= 1
         for connection in tuple(self.leaving):
             connection.check(now, crowded=True)
 
@@ -190,6 +196,7 @@ class Connection(HttpToolsProtocol):
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
         # The transport counts as writable only when its buffer is empty.
         transport.set_write_buffer_limits(high=0)
+
         self._encrypted = transport.get_extra_info("sslcontext") is not None
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
         if self.client is not None:  # a socket that was reset at once has no address
@@ -234,9 +241,7 @@ class Connection(HttpToolsProtocol):
         if self._phase is not ConnectionPhase.ANSWER:
             return None
         scope = self.cycle.scope
-        if scope["method"] == "GET" and any(
-            name == b"accept" and b"text/html" in value for name, value in scope["headers"]
-        ):
+        if scope["method"] == "GET" and _accepts_html(scope):
             return None
         self.cycle.keep_alive = False
         return True
@@ -254,29 +259,25 @@ class Connection(HttpToolsProtocol):
     def _feed(self, data: bytes) -> None:
         """Feeds the parser.
         While headers are being read, the parser gets no more bytes than the header limit allows."""
-        # Forwarded requests get a higher limit.
-        while data and self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
+        # This is a loop because the limit rises once the URL shows a forwarded request.
+        while data and self._phase in _BEFORE_BODY:
             room = self._limits.header_bytes_max - self._head_bytes
             piece = data[:room]
             data = data[room:]
             self._head_bytes += len(piece)
             self.parser.feed_data(piece)
-            if (
-                self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD)
-                and self._head_bytes >= self._limits.header_bytes_max
-            ):
+            if self._phase in _BEFORE_BODY and self._head_bytes >= self._limits.header_bytes_max:
                 self._refuse(
                     "headers-too-large",
                     f"Headers may be at most {self._limits.header_bytes_max} bytes long.",
                 )
         if not data or self._phase is ConnectionPhase.DISCARDING:
             return
+
         self._wire_bytes += len(data)
         self.parser.feed_data(data)
-        if (
-            self._phase is ConnectionPhase.BODY
-            and self._wire_bytes > self._limits.chunk_overhead_max + 16 * self._body_bytes
-        ):
+        wire_bytes_max = self._limits.chunk_overhead_max + 16 * self._body_bytes
+        if self._phase is ConnectionPhase.BODY and self._wire_bytes > wire_bytes_max:
             self._refuse(
                 "bad-framing",
                 "Chunk sizes, extensions and trailers take more room than the body itself.",
@@ -314,9 +315,8 @@ class Connection(HttpToolsProtocol):
         if self.proxy is not None:
             self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0
         if self._encrypted:
-            self.scope["extensions"] = (
-                {"mutual_tls": {}} if self.transport.get_extra_info("mutual_tls") else {}
-            )
+            is_mutual = self.transport.get_extra_info("mutual_tls")
+            self.scope["extensions"] = {"mutual_tls": {}} if is_mutual else {}
         # This call creates the response task. The whole body may be parsed before that task starts.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
@@ -371,13 +371,11 @@ class Connection(HttpToolsProtocol):
                 await send(message)
                 self.transport.uncork()
                 return
-            if self._phase is not ConnectionPhase.ANSWER or (
-                self._connections.draining and _is_for_client(scope)
-            ):
-                message = {
-                    **message,
-                    "headers": [*message.get("headers", ()), (b"connection", b"close")],
-                }
+
+            drains_client = self._connections.draining and _is_for_client(scope)
+            if self._phase is not ConnectionPhase.ANSWER or drains_client:
+                headers = [*message.get("headers", ()), (b"connection", b"close")]
+                message = {**message, "headers": headers}
             self.transport.cork()
             await send(message)
 
@@ -401,12 +399,15 @@ class Connection(HttpToolsProtocol):
         assert size, "an empty chunk would end the answer"
         async with self._connections.sending:
             await asyncio.sleep(0)
+
         chunked = self.cycle.chunked_encoding
         begun = False
         end = at + size
         frame = b"%x\r\n" % size if chunked else b""
-        self.cycle.expected_content_length -= 0 if chunked else size
+        if not chunked:
+            self.cycle.expected_content_length -= size
         plug_bytes = TLS_PLUG_BYTES if self._encrypted else PLUG_BYTES
+
         while at < end:
             await self.flow.drain()
             if self.cycle.disconnected or self.transport.is_closing():
@@ -421,9 +422,10 @@ class Connection(HttpToolsProtocol):
             plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
             assert plug or at == end, "the file is shorter than its declared size"
             self.transport.write(frame + plug)
-            at = at + len(plug)
+            at += len(plug)
             frame = b""
             begun = True
+
         if chunked:
             self.transport.cork()  # send the chunk's terminator together with the next write
             self.transport.write(b"\r\n")
@@ -439,12 +441,10 @@ class Connection(HttpToolsProtocol):
     def _on_parse_error(self, error: httptools.HttpParserError) -> None:
         if self._phase is ConnectionPhase.ANSWER:
             self._ignore_further_input()
-            return
-        slug, detail = self._refusal or (
-            "bad-framing",
-            f"The request is not well-formed HTTP/1.1: {error}.",
-        )
-        self._refuse(slug, detail)
+        elif self._refusal:
+            self._refuse(*self._refusal)
+        else:
+            self._refuse("bad-framing", f"The request is not well-formed HTTP/1.1: {error}.")
 
     def _ignore_further_input(self) -> None:
         """Ignores further input.
@@ -462,6 +462,7 @@ class Connection(HttpToolsProtocol):
         self._phase = ConnectionPhase.DISCARDING
         if self.transport.is_closing():
             return
+
         cycle = self.cycle
         if cycle is None or cycle.response_complete:
             self._connections.request_log.unread(problem(slug, detail), self.client)
@@ -496,10 +497,7 @@ class Connection(HttpToolsProtocol):
         ``Connections.expire`` calls this periodically."""
         if self.transport.overdue(now):
             self.transport.abort()
-        elif self.transport.is_closing() or self._phase in (
-            ConnectionPhase.ANSWER,
-            ConnectionPhase.DISCARDING,
-        ):
+        elif self.transport.is_closing() or self._phase in _AFTER_BODY:
             return
         elif self._phase is ConnectionPhase.BODY:
             self._check_body(now)
@@ -520,9 +518,9 @@ class Connection(HttpToolsProtocol):
             self._refuse("request-timeout", f"The headers did not arrive within {patience:g} s.")
 
     def _check_body(self, now: float) -> None:
-        waited_s = self._waited_s + (
-            now - self._waiting_since if self._waiting_since is not None else 0.0
-        )
+        waited_s = self._waited_s
+        if self._waiting_since is not None:
+            waited_s += now - self._waiting_since
         if waited_s < self._limits.body_stall_s:
             return
         if self._window_bytes < self._limits.body_bytes_min:
@@ -530,9 +528,11 @@ class Connection(HttpToolsProtocol):
                 "request-timeout", f"The body made no progress for {self._limits.body_stall_s:g} s."
             )
             return
+
         self._window_bytes = 0
         self._waited_s = 0.0
-        self._waiting_since = None if self._waiting_since is None else now
+        if self._waiting_since is not None:
+            self._waiting_since = now
 
     # ------------------------------------------------------------ draining
 
@@ -549,16 +549,19 @@ class Connection(HttpToolsProtocol):
     def expects_request(self) -> bool:
         """Whether a request is about to arrive.
         Shutdown waits for it, because clients retry only on reused connections."""
-        waits = self._phase is ConnectionPhase.HEAD or (
-            self._phase is ConnectionPhase.IDLE and self.cycle is None
-        )
+        is_unused = self._phase is ConnectionPhase.IDLE and self.cycle is None
+        waits = is_unused or self._phase is ConnectionPhase.HEAD
         return waits and self.loop.time() - self._since < self._limits.first_request_s
 
     def shutdown(self) -> None:
         """Starts draining: an idle connection closes at once, and a busy one after its response."""
-        if self._phase in (ConnectionPhase.IDLE, ConnectionPhase.HEAD):
+        if self._phase in _BEFORE_BODY:
             self.transport.end_of_input()
         super().shutdown()
+
+
+def _accepts_html(scope: Any) -> bool:
+    return any(name == b"accept" and b"text/html" in value for name, value in scope["headers"])
 
 
 def _is_for_client(scope: Any) -> bool:
@@ -576,7 +579,7 @@ def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, byt
     hosts = [value for name, value in headers if name == b"host"]
     if len(hosts) > 1 or (version == "1.1" and not hosts):
         return "Send exactly one Host header."
-    codings = [value for name, value in headers if name == b"transfer-encoding"]
-    if codings and (version == "1.0" or [coding.lower() for coding in codings] != [b"chunked"]):
+    codings = [value.lower() for name, value in headers if name == b"transfer-encoding"]
+    if codings and (version == "1.0" or codings != [b"chunked"]):
         return "The only supported Transfer-Encoding is a single chunked, over HTTP/1.1."
     return None

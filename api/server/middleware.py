@@ -66,8 +66,7 @@ class RequestMiddleware:
         rest: Config | None = None,
         explain: Callable[[Exception, Scope], Response] | None = None,
     ) -> None:
-        """``route`` is the label under which requests are counted, unless the application overrides
-        it."""
+        """Requests are counted under the label ``route``, unless the application overrides it."""
         self._app = app
         self._request_log = request_log
         self._route = route
@@ -78,11 +77,9 @@ class RequestMiddleware:
         if scope["type"] != "http":
             await self._app(scope, receive, send)
             return
-        log_entry = RequestLogEntry(
-            request_id_of(scope["headers"]),
-            "probe" if scope["path"] in PROBES else self._route,
-            monotonic(),
-        )
+
+        route = "probe" if scope["path"] in PROBES else self._route
+        log_entry = RequestLogEntry(request_id_of(scope["headers"]), route, began_at=monotonic())
         scope.setdefault("state", {}).update(request_id=log_entry.request_id, log_entry=log_entry)
         answer = _Answer(send, log_entry)
         try:
@@ -102,7 +99,8 @@ class RequestMiddleware:
                 log_entry.record("failed", "the response was interrupted")
                 # The response has started, so let uvicorn log the error and drop the connection.
                 raise
-            await self._explain(error, scope)(scope, receive, answer)
+            response = self._explain(error, scope)
+            await response(scope, receive, answer)
         finally:
             self._request_log.end(log_entry, scope)
 
@@ -121,7 +119,8 @@ class _Answer:
             log_entry.status = message["status"]
             log_entry.answered_at = log_entry.answered_at or monotonic()
             if log_entry.status == HTTPStatus.ACCEPTED:
-                log_entry.accept(dict(message["headers"]).get(b"location", b"").decode("latin-1"))
+                location = dict(message["headers"]).get(b"location", b"")
+                log_entry.accept(location.decode("latin-1"))
             headers = [pair for pair in message.get("headers", ()) if pair[0].lower() != _HEADER]
             headers.append((_HEADER, log_entry.request_id.encode("ascii")))
             message = {**message, "headers": headers}
@@ -130,9 +129,8 @@ class _Answer:
 
 def explained(error: Exception, scope: Scope) -> Response:
     """Builds the response to a request that failed with this exception."""
-    return noted(error, scope).response(
-        path=scope["path"], request_id=log_entry_of(scope).request_id
-    )
+    what = noted(error, scope)
+    return what.response(path=scope["path"], request_id=log_entry_of(scope).request_id)
 
 
 def noted(error: Exception, scope: Scope) -> Problem:
@@ -157,53 +155,42 @@ def as_problem(error: Exception) -> Problem:
             return error
         case AccessRefused():
             return refusal(error.decision)
-        case NameTaken() | UpgradeRefused():
-            return problem(
-                "repository-exists" if isinstance(error, NameTaken) else "upgrade-blocked",
-                f"{_sentence(str(error))}.",
-            )
+        case NameTaken():
+            return problem("repository-exists", _sentence(error))
+        case UpgradeRefused():
+            return problem("upgrade-blocked", _sentence(error))
         case BasisChanged():
-            return problem("precondition-failed", f"{_sentence(str(error))}.")
+            return problem("precondition-failed", _sentence(error))
         case TokenExists():
-            return problem("token-exists", f"{_sentence(str(error))}.")
-        case HookExists() | HookAbsent():
-            return problem(
-                "hook-exists" if isinstance(error, HookExists) else "hook-absent",
-                f"{_sentence(str(error))}.",
-            )
+            return problem("token-exists", _sentence(error))
+        case HookExists():
+            return problem("hook-exists", _sentence(error))
+        case HookAbsent():
+            return problem("hook-absent", _sentence(error))
         case OwnerAbsent():
-            return problem("owner-absent", f"{_sentence(str(error))}.")
+            return problem("owner-absent", _sentence(error))
         case RecordRefused():
-            return problem("bad-record", f"{_sentence(str(error))}.")
+            return problem("bad-record", _sentence(error))
         case EditRefused():
             return problem("invalid-request", f"Validation Failed: {error}.", errors=error.errors)
         case NameRefused():
-            return problem("bad-name", f"{_sentence(str(error))}.")
+            return problem("bad-name", _sentence(error))
         case RepositoryAbsent():
             return problem("repository-absent", headers=position_headers(error.position))
         case RepositoryIncomplete():
             return problem("repository-incomplete", f"{error}.")
         case ArchiveRefused():
-            return problem("invalid-request", f"{_sentence(str(error))}.")
+            return problem("invalid-request", _sentence(error))
         case ReadUnavailable():
-            slug = (
-                "version-not-reached"
-                if isinstance(error, VersionNotReached)
-                else "read-unavailable"
-            )
+            is_behind = isinstance(error, VersionNotReached)
+            slug = "version-not-reached" if is_behind else "read-unavailable"
             headers = position_headers(error.position)
-            return problem(
-                slug,
-                f"{_sentence(str(error))}.",
-                headers=headers,
-                **code_field(code_of(error.sentence)),
-            )
+            fields = code_field(code_of(error.sentence))
+            return problem(slug, _sentence(error), headers=headers, **fields)
         case QuotaExceeded():
-            return problem("quota-exceeded", f"{_sentence(str(error))}.")
+            return problem("quota-exceeded", _sentence(error))
         case Busy():
-            return problem(
-                "busy", f"{_sentence(str(error))}.", **code_field(code_of(error.sentence))
-            )
+            return problem("busy", _sentence(error), **code_field(code_of(error.sentence)))
         case StorageError() | FetchFailed():
             return problem("storage-failed", **code_field(code_of(error.sentence)))
         case _:
@@ -239,11 +226,10 @@ def check_accept(scope: Scope) -> None:
 def _accepts_json(media_range: str) -> bool:
     media, *parameters = (part.strip().lower() for part in media_range.split(";"))
     refused = any(re.fullmatch(r"q\s*=\s*0(\.0*)?", parameter) for parameter in parameters)
-    return (
-        media in ("*/*", "application/*", "application/json", "application/problem+json")
-        and not refused
-    )
+    covers_json = media in ("*/*", "application/*", "application/json", "application/problem+json")
+    return covers_json and not refused
 
 
-def _sentence(text: str) -> str:
-    return text[:1].upper() + text[1:]
+def _sentence(error: Exception) -> str:
+    text = str(error)
+    return f"{text[:1].upper()}{text[1:]}."

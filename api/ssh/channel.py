@@ -109,8 +109,7 @@ class Channel:
             self._loop.remove_reader(self._data)
 
     def ends(self) -> bool:
-        """Whether the next input is a flush packet, which means that the client has no further
-        requests."""
+        """Whether the next input is a flush packet, with which the client ends its requests."""
         return self._unread.startswith(FLUSH_PKT)
 
     def unread(self, data: bytes) -> None:
@@ -119,9 +118,8 @@ class Channel:
     def pieces(self, bytes_max: int, what: str) -> AsyncGenerator[bytes, None]:
         """Yields input until the caller stops reading. The timeouts for HTTP request bodies apply.
         Raises ``BodyRefused``."""
-        return RequestBody(self._receive, _OPEN_ENDED, self._config).pieces(
-            bytes_max + READ_BYTES, what
-        )
+        body = RequestBody(self._receive, _OPEN_ENDED, self._config)
+        return body.pieces(bytes_max + READ_BYTES, what)
 
     async def packets(
         self, bytes_max: int, what: str, share: Share
@@ -159,11 +157,9 @@ class Channel:
 
     async def _receive(self) -> Message:
         piece = await self._read()
-        return (
-            {"type": "http.request", "body": piece, "more_body": True}
-            if piece
-            else {"type": "http.disconnect"}
-        )
+        if not piece:
+            return {"type": "http.disconnect"}
+        return {"type": "http.request", "body": piece, "more_body": True}
 
     async def _gone(self) -> Message:
         await self._has_gone.wait()
@@ -213,7 +209,8 @@ class Channel:
         self._skipping = PktParser(self._config.fetch_request_bytes_max)
 
     def _without_skipped(self, piece: bytes) -> bytes:
-        if (parser := self._skipping) is None:
+        parser = self._skipping
+        if parser is None:
             return piece
         parser.feed(piece)
         while (packet := parser.next_packet()) is not None:
@@ -228,9 +225,8 @@ class Channel:
                 raise ClientStalled(
                     "the client read too slowly while other fetches waited for their turn"
                 )
-            await self.write(
-                [os.pread(message["file"].fileno(), message["count"], message["offset"])]
-            )
+            piece = os.pread(message["file"].fileno(), message["count"], message["offset"])
+            await self.write([piece])
         elif message["type"] == "http.response.start":
             log_entry.answered_at = log_entry.answered_at or monotonic()
         elif message.get("body"):
@@ -250,9 +246,6 @@ class Channel:
         Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
-        return GitExchange(
-            scope,
-            self._pack(pack) if pack else self._gone,
-            partial(self._send, log_entry_of(scope)),
-            self._config,
-        )
+        receive = self._pack(pack) if pack else self._gone
+        send = partial(self._send, log_entry_of(scope))
+        return GitExchange(scope, receive, send, self._config)

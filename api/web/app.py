@@ -45,11 +45,9 @@ class Web:
         path: str = scope["path"]
         if static.has(path):
             return True
-        if (
-            not path.startswith("/")
-            or path.split("/", 2)[1] in REST_ROOTS
-            or path == public_keys.SSH_PATH
-        ):
+        if not path.startswith("/") or path == public_keys.SSH_PATH:
+            return False
+        if path.split("/", 2)[1] in REST_ROOTS:
             return False
         if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
             return True
@@ -62,8 +60,10 @@ class Web:
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         check_host(scope, self._config)
-        self._ready = self._ready or asyncio.create_task(asyncio.to_thread(_load))
+        if self._ready is None:
+            self._ready = asyncio.create_task(asyncio.to_thread(_load))
         await asyncio.shield(self._ready)
+
         req = PageRequest(Request(scope, receive), self._service, self._config, self.workers)
         try:
             answer = await self._answer(req)
@@ -71,12 +71,12 @@ class Web:
             raise
         except Exception as error:
             answer = error_pages.page(req, error)
+
         if isinstance(answer, Page):
             answer = await framed(req, answer)
             if req.stale_cookie:
-                answer.set_cookie(
-                    sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True
-                )  # omit the expiry date, so that all 404s stay identical
+                # Omit the expiry date, so that all 404s stay identical.
+                answer.set_cookie(sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True)
         await answer(scope, receive, send)
 
     async def _answer(self, req: PageRequest) -> Page | ASGIApp:
@@ -89,10 +89,9 @@ class Web:
         if name:
             return go_import.answer(req, name)
         if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users mix up web URLs and clone URLs
-            return RedirectResponse(
-                req.root + moved[1] + (f".git/info/refs?{query}" if path.endswith("/refs") else ""),
-                301,
-            )
+            suffix = f".git/info/refs?{query}" if path.endswith("/refs") else ""
+            return RedirectResponse(req.root + moved[1] + suffix, 301)
+
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:
             await authorization.admit(req, address, self._rate_limiter, self._watchers)
@@ -105,18 +104,17 @@ class Web:
                 ) from None
             raise
         assert address is not None
-        if (
-            req.found is not None
-            and req.request.method != "POST"
-            and str(req.name) != req.parts["repository"]
-        ):
+
+        is_form = req.request.method == "POST"
+        if req.found is not None and not is_form and str(req.name) != req.parts["repository"]:
             rest = quote(path.removeprefix(f"/{req.parts['repository']}"), safe="/:")
             return RedirectResponse(f"{req.links()}{rest}?{query}".removesuffix("?"), 302)
+
         answer = await address.answer(req)
         if req.found is not None and isinstance(answer, Page):
             answer.html = await with_statuses(req, answer.html)
         # Access may have been revoked during rendering.
-        if req.found is not None and req.request.method != "POST":
+        if req.found is not None and not is_form:
             await authorization.require_visible(req, req.name)
         return answer
 

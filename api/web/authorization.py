@@ -1,5 +1,4 @@
-"""The web UI's authorizer: identifies the viewer, checks permissions, and reads the requested
-repository.
+"""The web UI's authorizer: identifies the viewer, checks permissions, and reads the repository.
 
 As for git and REST, ``node/access/rules.py`` decides on every request, before any cache is used.
 Only this authorizer accepts the session cookie.
@@ -48,10 +47,12 @@ async def admit(
         _check_origin(req)
     if address is not None and address.answer is not cluster.show:
         allow_stand_in(for_repository=address.needs.on is On.REPOSITORY)
+
     await _identify(req, address)
     req.client = client_of(access, req.who, scope)
     log_entry_of(scope).account = req.who.name
     rate_limiter.count(req.client)
+
     # An open cluster has no access records.
     if address is None or (access.open and scope["path"].startswith("/-/admin/")):
         raise NotFound
@@ -62,19 +63,14 @@ async def admit(
             require_complete(req.register)
     elif right is not Right.NONE:
         await access.require(req.by, right, CLUSTER if on is On.CLUSTER else SELF)
+
     if address.answer is downloads.archive and not req.signed_in:
         rate_limiter.count_anonymous_archive(req.client)
     if address.answer is cluster.show and _is_repeat_visit(req, watchers):
         return
     repository = req.found.repository if req.found else ""
-    note(
-        access,
-        req.who,
-        f"page {address.answer.__name__}",
-        repository,
-        scope,
-        reads=req.request.method != "POST",
-    )
+    what = f"page {address.answer.__name__}"
+    note(access, req.who, what, repository, scope, reads=req.request.method != "POST")
 
 
 def _is_repeat_visit(req: PageRequest, watchers: Watchers) -> bool:
@@ -94,15 +90,16 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
     An invalid token in a header is refused."""
     access = req.service.access
     request = req.request
-    secret = (
-        secret_of(authorizations(request), basic=True) if address and address.for_programs else ""
-    )
-    by = (
-        await access.credential(secret)
-        if secret
-        else access.session(request.cookies.get(COOKIE, ""))
-    )
-    if address and address.needs is EVERYBODY and not (access.known or by.operator):
+    secret = ""
+    if address and address.for_programs:
+        secret = secret_of(authorizations(request), basic=True)
+    if secret:
+        by = await access.credential(secret)
+    else:
+        by = access.session(request.cookies.get(COOKIE, ""))
+
+    is_for_everybody = address and address.needs is EVERYBODY
+    if is_for_everybody and not (access.known or by.operator):
         return
     decision = await access.decide(by, Right.FETCH, SELF)
     if decision.answer is Ruling.ALLOWED:
@@ -112,7 +109,7 @@ async def _identify(req: PageRequest, address: Address | None) -> None:
         req.by = Credential()
         req.who = ANONYMOUS
         req.stale_cookie = by != Credential()
-    elif not (address and address.needs is EVERYBODY):
+    elif not is_for_everybody:
         raise AccessRefused(decision)
 
 
@@ -127,6 +124,7 @@ async def _open(req: PageRequest, right: Right) -> None:
     log_entry_of(req.request.scope).repository = name.key
     await require_visible(req, name)
     await require_local(name.key, read=right <= Right.READ and req.request.method != "POST")
+
     wanted = freshness_of((), (), req.config).consistency
     # A form may find that it has nothing to do.
     if wanted is Consistency.LOCAL or req.request.method == "POST":
@@ -137,6 +135,7 @@ async def _open(req: PageRequest, right: Right) -> None:
     except (ReadUnavailable, TimeoutError):
         register = await req.service.reads.read(name, Consistency.LOCAL)
         req.old = True
+
     await require_visible(req, name)
     req.found = register
     await access.require(req.by, right, name.key)
@@ -159,8 +158,10 @@ def _check_origin(req: PageRequest) -> None:
     host = req.request.headers.get("host", "")
     own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
     if req.config.public_url:
-        own.append("{0.scheme}://{0.netloc}".format(urlsplit(req.site_url)))
-    if req.request.headers.get("origin", "").lower() not in (each.lower() for each in own):
+        site = urlsplit(req.site_url)
+        own.append(f"{site.scheme}://{site.netloc}")
+    origin = req.request.headers.get("origin", "").lower()
+    if origin not in (each.lower() for each in own):
         raise problem(
             "forbidden", "This form did not come from a page of this server. Nothing was changed."
         )

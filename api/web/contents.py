@@ -44,7 +44,10 @@ async def front(req: PageRequest) -> Page | Response:
 def _default(req: PageRequest) -> Rev:
     """Returns the default branch, or another branch if the default branch was never pushed."""
     rev = rev_of(req.register, "HEAD")
-    return rev if rev.oid else rev_of(req.register, next(iter(branches(req.register)), "HEAD"))
+    if rev.oid:
+        return rev
+    first_branch = next(iter(branches(req.register)), "HEAD")
+    return rev_of(req.register, first_branch)
 
 
 async def files(req: PageRequest) -> Page | Response:
@@ -54,21 +57,19 @@ async def files(req: PageRequest) -> Page | Response:
 
 async def of_other_servers(req: PageRequest) -> Response:
     """Redirects file URLs that are in GitHub's or Gitea's format."""
-    found = (qualified if req.parts["form"] == "src" else guess)(
-        req.register, req.parts["location"]
-    )
+    parse = qualified if req.parts["form"] == "src" else guess
+    found = parse(req.register, req.parts["location"])
     if found is None:
         raise NotFound
     rev, path = found
-    # A ref has the same name as this short id, so use the full id.
     if rev.oid and rev_of(req.register, rev.word) != rev:
+        # A ref has the same name as this short id, so use the full id.
         oid = (await run_page(req, "archive", rev)).oid
         if not oid:
             raise NotFound
         rev = Rev(oid, oid)
-    return RedirectResponse(
-        req.links.at(rev.word).to("raw" if req.query("raw") else "files", path), 302
-    )
+    kind = "raw" if req.query("raw") else "files"
+    return RedirectResponse(req.links.at(rev.word).to(kind, path), 302)
 
 
 async def log(req: PageRequest) -> Page | Response:
@@ -99,36 +100,25 @@ async def commit(req: PageRequest) -> Page:
     rev = rev_of(req.register, req.parts["rev"])
     tag_oid = tag_object(req.register, rev)
     version = req.register.position.version
-    return _page(
-        await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **_diff_options(req)),
-        "log",
-    )
+    options = _diff_options(req)
+    result = await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **options)
+    return _page(result, "log")
 
 
 async def compare(req: PageRequest) -> Page:
-    base, rev = (rev_of(req.register, req.parts[part] or "HEAD") for part in ("base", "rev"))
-    return _page(
-        await run_page(
-            req, "compare", rev, base=base.word, base_oid=base.oid, **_diff_options(req)
-        ),
-        "refs",
-    )
+    base = rev_of(req.register, req.parts["base"] or "HEAD")
+    rev = rev_of(req.register, req.parts["rev"] or "HEAD")
+    options = _diff_options(req)
+    result = await run_page(req, "compare", rev, base=base.word, base_oid=base.oid, **options)
+    return _page(result, "refs")
 
 
 async def refs(req: PageRequest) -> Page:
     rev = Rev(req.register.head, rev_of(req.register, "HEAD").oid)
     page = req.number("page", 1, PAGES_MAX)
-    return _page(
-        await run_page(
-            req,
-            "refs",
-            rev,
-            version=req.register.position.version,
-            page=page,
-            query=_search_text(req),
-        ),
-        "refs",
-    )
+    version = req.register.position.version
+    result = await run_page(req, "refs", rev, version=version, page=page, query=_search_text(req))
+    return _page(result, "refs")
 
 
 async def run_page(
@@ -161,7 +151,8 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
     contents = req.service.contents
     register = req.register
     folder = await contents.folder(register)
-    result = await _unless_gone(req, job_of(str(folder.path), folder.copy, rev.word, rev.oid, path))
+    job = job_of(str(folder.path), folder.copy, rev.word, rev.oid, path)
+    result = await _unless_gone(req, job)
     await contents.check(register)
     if result.unreadable:
         contents.doubt(register, result.unreadable)
@@ -182,9 +173,8 @@ async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
         async with asyncio.timeout(None) as limit:
             watching = asyncio.create_task(watch())
             try:
-                return await req.workers.run(
-                    job, req.client if req.signed_in else None, watching.cancel, req.spent
-                )
+                client = req.client if req.signed_in else None
+                return await req.workers.run(job, client, watching.cancel, req.spent)
             finally:
                 watching.cancel()
     except TimeoutError:
@@ -219,10 +209,14 @@ async def _with_bar(
     page = _page(result, "log" if kind == "log" else "files")
     links = req.links.at(rev.word)
     if req.query("or") == "top" and rev.oid:
-        return RedirectResponse(
-            links.to("files") if result.status == 404 else links.to(kind, path), 302
-        )
+        url = links.to("files") if result.status == 404 else links.to(kind, path)
+        return RedirectResponse(url, 302)
+
     page.rev = rev.word if result.commit and rev != rev_of(req.register, "HEAD") else ""
+    missing_count = 0
+    if front:
+        missing = await req.service.missing_files.of(req.register, MISSING_WAIT_S)
+        missing_count = len(missing.files)
     bar = req.render(
         "bar.html",
         kind=kind,
@@ -231,9 +225,7 @@ async def _with_bar(
         result=result,
         known=bool(rev.oid),
         front=front,
-        missing=len((await req.service.missing_files.of(req.register, MISSING_WAIT_S)).files)
-        if front
-        else 0,
+        missing=missing_count,
         branches=branches(req.register),
     )
     page.html = bar + result.html

@@ -60,11 +60,11 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     result = await run_page(req, "blob", rev, path)
     if not result.oid:
         return _absent(result)
+
     file = PurePosixPath(path or result.oid)
     named = [Digest(result.large_file)] if result.large_file else []
-    large = next(
-        iter((await req.service.files.relatives.find(req.register, named, req.by)).values()), None
-    )
+    found = await req.service.files.relatives.find(req.register, named, req.by)
+    large = next(iter(found.values()), None)
     if result.large_file and not large:
         message = (
             "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, "
@@ -78,18 +78,21 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
             sign_in=False,
             command="git lfs push --all origin",
         )
-    media_type = IMAGES.get(file.suffix.lower()) or (
-        f"text/plain; charset={result.charset.lower()}" if result.charset and not large else ""
-    )
+
+    media_type = IMAGES.get(file.suffix.lower())
+    if not media_type and result.charset and not large:
+        media_type = f"text/plain; charset={result.charset.lower()}"
     wanted = large or Blob(result.oid, result.size_bytes)
-    return await download(
-        req, wanted, media_type or "application/octet-stream", "" if media_type else file.name
-    )
+    if media_type:
+        return await download(req, wanted, media_type)
+    return await download(req, wanted, "application/octet-stream", save_as=file.name)
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
     result = await run_page(req, "patch", rev_of(req.register, req.parts["rev"]))
-    return await download(req, Export("patch", result.oid), TEXT) if result.oid else _absent(result)
+    if not result.oid:
+        return _absent(result)
+    return await download(req, Export("patch", result.oid), TEXT)
 
 
 async def archive(req: PageRequest) -> Page | ASGIApp:
@@ -108,11 +111,8 @@ def _archived(req: PageRequest) -> tuple[Rev, str]:
     ``ID/LABEL`` states both."""
     word = req.parts["rev"] or "HEAD"
     oid, _, label = word.partition("/")
-    if (
-        FULL_ID.fullmatch(oid)
-        and len(oid) == req.register.object_format.oid_digits
-        and _LABEL.fullmatch(label)
-    ):
+    is_full_id = FULL_ID.fullmatch(oid) and len(oid) == req.register.object_format.oid_digits
+    if is_full_id and _LABEL.fullmatch(label):
         return rev_of(req.register, oid), label
     rev = rev_of(req.register, word)
     return rev, short_name(rev.word).replace("/", "-")
@@ -130,9 +130,8 @@ async def download_archive(
     """
     query = f"?rev={oid}" if req.register.object_format is ObjectFormat.SHA1 else ""
     export = Export("zip" if form == "zip" else "tar.gz", oid, f"{stem}/", req.register)
-    return await download(
-        req, export, ARCHIVES[form], f"{stem}.{form}", f'<{permanent_url}{query}>; rel="immutable"'
-    )
+    link = f'<{permanent_url}{query}>; rel="immutable"'
+    return await download(req, export, ARCHIVES[form], save_as=f"{stem}.{form}", link=link)
 
 
 def _attachment(name: str) -> str:
@@ -165,26 +164,24 @@ async def download(
     uploading a missing file changes it.
     """
     etag = f'"{wanted.sha256 if isinstance(wanted, LargeFile) else wanted.oid}"'
-    headers = {**GUARDS, "content-security-policy": POLICY, **({"link": link} if link else {})}
-    filled = (
-        isinstance(wanted, Export)
-        and wanted.form in ARCHIVES
-        and req.service.archives.enabled(req.register)
-    )
+    headers = {**GUARDS, "content-security-policy": POLICY}
+    if link:
+        headers["link"] = link
+    is_archive = isinstance(wanted, Export) and wanted.form in ARCHIVES
+    filled = is_archive and req.service.archives.enabled(req.register)
     if not filled:
         headers["etag"] = f"W/{etag}" if isinstance(wanted, Export) else etag
         if is_cached(req.request, etag):
             return Response(None, 304, headers)
-    part = (
-        None
-        if isinstance(wanted, Export)
-        else part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
-    )
+
+    part = None
+    if not isinstance(wanted, Export):
+        part = part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
-    sent = [(name.encode(), value.encode()) for name, value in headers.items()] + (
-        part.headers if part else []
-    )
+    sent = [(name.encode(), value.encode()) for name, value in headers.items()]
+    if part:
+        sent += part.headers
     status = part.status if part else HTTPStatus.OK
 
     async def stream(scope: Scope, receive: Receive, send: Send) -> None:
@@ -247,6 +244,5 @@ def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Piece
     """Git cannot seek in a blob, so the bytes before the part are read and dropped."""
     if isinstance(file, LargeFile):
         return part.cut(req.service.files.download(file, part.first), part.first)
-    return part.cut(
-        req.service.contents.export(req.register, Export("blob", file.oid), client=req.client), 0
-    )
+    blob = req.service.contents.export(req.register, Export("blob", file.oid), client=req.client)
+    return part.cut(blob, 0)

@@ -57,7 +57,9 @@ A repository whose voters do not answer gets no such label."""
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
-    labels = (await labels_of(req, [req.name]))[0] if req.found else []
+    labels: list[str] = []
+    if req.found:
+        [labels] = await labels_of(req, [req.name])
     frame = req.render("frame.html", page=page, labels=labels, address=static.address, Right=Right)
     before, _, after = frame.rpartition(b"<!-- middle -->")
     parts = before, page.html, after
@@ -76,23 +78,15 @@ def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
         **page.headers,
     }
     if page.secret:
-        return Response(
-            before + middle + after,
-            page.status,
-            {**headers, "cache-control": "no-store"},
-            "text/html",
-        )
+        headers["cache-control"] = "no-store"
+        return Response(before + middle + after, page.status, headers, "text/html")
     if page.status == 200 and request.method != "POST":
         headers["etag"] = etag_of(before + digest(middle) + after)
         if is_cached(request, headers["etag"]):
             return Response(None, 304, headers)
     if "gzip" in request.headers.get("accept-encoding", ""):
-        return Response(
-            gzipped(before, middle, after),
-            page.status,
-            {**headers, "content-encoding": "gzip"},
-            "text/html",
-        )
+        headers["content-encoding"] = "gzip"
+        return Response(gzipped(before, middle, after), page.status, headers, "text/html")
     return Response(before + middle + after, page.status, headers, "text/html")
 
 
@@ -109,7 +103,7 @@ def gzipped(before: bytes, middle: bytes, after: bytes) -> bytes:
 
 
 def digest(middle: bytes) -> bytes:
-    return (_kept_digest if len(middle) in KEPT_BYTES else _digest)(middle)
+    return _kept_digest(middle) if len(middle) in KEPT_BYTES else _digest(middle)
 
 
 def _digest(data: bytes) -> bytes:
@@ -153,10 +147,8 @@ async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoI
 
     async def read(name: RepositoryName) -> None:
         with suppress(NodeError):
-            if any(
-                entry.change.requests[0].parent
-                for entry in await req.service.inspector.history(name, 0, 1)
-            ):
+            entries = await req.service.inspector.history(name, 0, 1)
+            if any(entry.change.requests[0].parent for entry in entries):
                 forks.add(name.key)
 
     def may_be_fork(name: RepositoryName) -> bool:

@@ -40,19 +40,21 @@ async def of_repository(req: PageRequest) -> Page:
     newest = register.position.version
     floor = 0 if admin else register.deleted_at_version
     until = req.number("until", 0, newest) or newest
+
     pushes: list[Push] = []
     older = 0
-    for entry in reversed(await _listed(req, until, admin)):
-        if len(pushes) < ROWS_MAX:
-            change = entry.change
-            older = entry.change.base.version
-            if change.kind is not ChangeKind.UPLOAD:
-                pushes += (
-                    Push.of(str(req.name), change, request) for request in reversed(change.requests)
-                )
-            elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:
-                # Consecutive uploads share one row.
-                pushes.append(Push.of(str(req.name), change, change.requests[-1]))
+    entries = await _listed(req, until, admin)
+    for entry in reversed(entries):
+        if len(pushes) >= ROWS_MAX:
+            break
+        change = entry.change
+        older = change.base.version
+        if change.kind is not ChangeKind.UPLOAD:
+            pushes += (Push.of(str(req.name), change, each) for each in reversed(change.requests))
+        elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:
+            # Consecutive uploads share one row.
+            pushes.append(Push.of(str(req.name), change, change.requests[-1]))
+
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,
@@ -69,17 +71,14 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     at its old value."""
     register = req.register
     current = register.refs.get(update.ref)
-    if (
-        update.old in (ZERO_OID, current and current.oid)
-        or (push.version or 0) <= register.deleted_at_version
-    ):
+    if update.old == ZERO_OID or (current and current.oid == update.old):
+        return ""
+    if (push.version or 0) <= register.deleted_at_version:
         return ""
     archived = req.service.access.state.repository(register.repository).archived
-    if (
-        archived
-        or register.repository == ACCESS_REPOSITORY.key
-        or not req.may(Right.WRITE, register.repository)
-    ):
+    if archived or register.repository == ACCESS_REPOSITORY.key:
+        return ""
+    if not req.may(Right.WRITE, register.repository):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
@@ -92,15 +91,13 @@ async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[History
         kinds = set(map(metadata_written, entry.change.requests))
         return entry.change.base if "" in kinds else kinds
 
-    entries = found = await _entries(req, until, admin)
+    found = await _entries(req, until, admin)
+    entries = found
     while True:
         listed = [next(run) for _, run in groupby(entries, run_of)]
-        if (
-            not found
-            or len(listed) == len(entries)
-            or len(listed) >= CHANGES_SHOWN
-            or len(entries) >= SEARCHED_MAX
-        ):
+        none_merged = len(listed) == len(entries)
+        is_enough = len(listed) >= CHANGES_SHOWN or len(entries) >= SEARCHED_MAX
+        if not found or none_merged or is_enough:
             return listed
         found = await _entries(req, entries[0].change.base.version, admin)
         entries = [*found, *entries]
@@ -132,6 +129,7 @@ async def one(req: PageRequest) -> Page:
     record = await find(req.service, req.by, txn, base, admin=admin)
     if record is None:
         raise NotFound
+
     body = state_of(record)
     steps = list(timeline.steps(body))
     return req.page(
@@ -151,11 +149,9 @@ async def one(req: PageRequest) -> Page:
 def _base(req: PageRequest) -> Base | None:
     """Parses the query parameters ``repo`` and ``base``. Raises ``Problem``, ``NameRefused``."""
     text = req.query("base")
-    version = int(text) if text.isascii() and text.isdigit() and len(text) < 20 else None
-    return base_of(
-        req.query("repo") or None,
-        version if version is not None and version <= VERSION_MAX else None,
-    )
+    is_number = text.isascii() and text.isdigit() and len(text) < 20
+    version = int(text) if is_number and int(text) <= VERSION_MAX else None
+    return base_of(req.query("repo") or None, version)
 
 
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
@@ -167,9 +163,8 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
     name = RepositoryName.parse(record.repository)
     found["links"] = await _links(req, name)
     if record.position is not None:
-        for entry in await req.service.inspector.history(
-            name, record.position.version - 1, 1, earlier=admin
-        ):
+        since = record.position.version - 1
+        for entry in await req.service.inspector.history(name, since, 1, earlier=admin):
             for request in entry.change.requests:
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
@@ -186,6 +181,7 @@ async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     if lists.complete:
         return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
     try:
-        return Links((await req.service.reads.read(name, Consistency.LOCAL)).name, root=req.root)
+        register = await req.service.reads.read(name, Consistency.LOCAL)
+        return Links(register.name, root=req.root)
     except (RepositoryAbsent, ReadUnavailable):
         return None

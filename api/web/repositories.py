@@ -46,27 +46,24 @@ async def index(req: PageRequest) -> Page | Response:
             "invalid-request",
             f"A search can have at most {LENGTH_MAX} characters. Use fewer words.",
         )
+
     search = Search.parse(wanted)
     after = req.query("after") or req.query("described_after")
-    found, has_older = await _readable(
-        req, _test(req, owner, search), RECENT_MAX + 1 if after else page * SHOWN + 1
-    )
+    count = RECENT_MAX + 1 if after else page * SHOWN + 1
+    found, has_older = await _readable(req, _test(req, owner, search), count)
     shown = [] if after else found[(page - 1) * SHOWN : page * SHOWN]
     more = not after and len(found) > page * SHOWN
     following = dict[str, str]()
     if has_older or after:
         older, following = await _older(req, owner, search, {each.repository for each in found})
         shown += older
-    if (
-        owner
-        and not (found or shown or wanted or after or following)
-        and not req.may(Right.READ, OwnerId(owner))
-    ):
+    owns_nothing_visible = owner and not (found or shown or wanted or after or following)
+    if owns_nothing_visible and not req.may(Right.READ, OwnerId(owner)):
         raise NotFound
+
     lists = req.service.access.state.lists
-    labels = await labels_of(
-        req, [lists.resolve(RepositoryName.parse(each.name)) for each in shown]
-    )
+    names = [lists.resolve(RepositoryName.parse(each.name)) for each in shown]
+    labels = await labels_of(req, names)
     records = [req.service.access.state.repository(each.repository) for each in shown]
     return req.page(
         "repositories.html",
@@ -88,8 +85,7 @@ async def index(req: PageRequest) -> Page | Response:
 
 
 def _test(req: PageRequest, owner: str, search: Search) -> Callable[[str], bool]:
-    """Returns a function that tells whether the repository with a given lower-case name belongs in
-    the list."""
+    """Returns a predicate: whether the repository of a lower-case name belongs in the list."""
 
     def fits(name: str) -> bool:
         theirs = name.startswith(f"{owner}/") if owner else not name.startswith(f"{SYSTEM}/")
@@ -111,7 +107,8 @@ async def _readable(
     examined = 0
     async with aclosing(req.service.contents.latest()) as rows:
         async for row in rows:
-            if (examined := examined + 1) > RECENT_MAX:
+            examined += 1
+            if examined > RECENT_MAX:
                 return found, True
             if row.name and req.may(Right.FETCH, row.repository) and fits(row.name.lower()):
                 found.append(row)
