@@ -1,5 +1,4 @@
-"""``/api/v3`` as an ASGI application: its routes, the rights that they need, and errors in GitHub's
-form."""
+"""``/api/v3`` as an ASGI application: its routes, their rights, and errors in GitHub's form."""
 
 import re
 from collections.abc import Awaitable, Callable
@@ -160,10 +159,8 @@ class GitHubApi:
     def handles(self, scope: Scope) -> bool:
         """Whether the request is for this API. A repository may be named ``api/v3``, and its pages
         belong to the web UI."""
-        if scope["path"] in root.OAUTH_PATHS or (scope["method"], scope["path"]) == (
-            "POST",
-            graphql.PATH,
-        ):
+        is_graphql = scope["method"] == "POST" and scope["path"] == graphql.PATH
+        if is_graphql or scope["path"] in root.OAUTH_PATHS:
             return True
         path = f"{scope['path']}/"
         if not path.startswith(f"{PREFIX}/"):
@@ -188,6 +185,7 @@ class GitHubApi:
                 break
         else:
             raise root.not_offered(scope["path"])
+
         request = Request(
             {**scope, "method": method, "route": route, "path_params": found.groupdict()}, receive
         )
@@ -199,13 +197,13 @@ class GitHubApi:
             raise problem(
                 "invalid-request", "The query string must not contain a control character."
             )
+
         given = request.headers.getlist
         fresh = freshness_of(
             given(CONSISTENCY_HEADER), given(MIN_VERSION_HEADER), self._backend.config
         )
-        async with self._backend.open(
-            request, fresh, streams=route.answer is releases.upload_asset
-        ) as req:
+        streams = route.answer is releases.upload_asset
+        async with self._backend.open(request, fresh, streams=streams) as req:
             if req.media == "html":
                 raise problem(
                     "not-acceptable", f"gitquorum does not offer the {req.media} media type."
@@ -238,9 +236,9 @@ def _explain(error: Exception, scope: Scope) -> Response:
             "message": "Bad credentials" if shown else "Requires authentication",
             "detail": detail,
         }
-    if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(
-        f"{scope['method']} {scope['path']}"
-    ):
+
+    request_line = f"{scope['method']} {scope['path']}"
+    if from_terraform(Headers(scope=scope)) and _AFTER_CREATION.fullmatch(request_line):
         body["message"] = f"{body['message']}{_TAINTED}"
     if kind.retry_after_s is not None:
         headers.setdefault("Retry-After", str(kind.retry_after_s))

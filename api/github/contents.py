@@ -44,15 +44,11 @@ class _OnTree(Struct):
 async def read_file(operation: str, req: ApiRequest) -> ASGIApp:
     rev = await req.revision(req.query("ref"))
     if not rev.oid:
-        reason = (
-            "This repository is empty."
-            if req.is_empty
-            else f"No commit found for the ref {rev.word}"
-        )
-        raise problem("content-absent", reason)
-    return await _json_or_raw(
-        req, await req.run(operation, rev, req.parts.get("path", "").strip("/"))
-    )
+        if req.is_empty:
+            raise problem("content-absent", "This repository is empty.")
+        raise problem("content-absent", f"No commit found for the ref {rev.word}")
+    result = await req.run(operation, rev, req.parts.get("path", "").strip("/"))
+    return await _json_or_raw(req, result)
 
 
 async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
@@ -65,9 +61,8 @@ async def read_object(operation: str, req: ApiRequest) -> ASGIApp:
             raise problem(
                 "invalid-request", "The sha parameter must be the hexadecimal ID of a blob."
             )
-    return await _json_or_raw(
-        req, await req.run(operation, rev, path.strip("/"), recursive=recursive)
-    )
+    result = await req.run(operation, rev, path.strip("/"), recursive=recursive)
+    return await _json_or_raw(req, result)
 
 
 async def write_file(operation: str, req: ApiRequest) -> Response:
@@ -149,7 +144,10 @@ async def compare(req: ApiRequest) -> Response:
     If the client does not request a page, it gets the newest commits and no ``Link`` header."""
     found = _DOWNLOAD.fullmatch(req.parts["rev"])
     both, media = found.groups() if found else (req.parts["rev"], req.media)
-    base, head = [await _compared(req, word) for word in both.rpartition("...")[::2]]
+    base_text, _, head_text = both.rpartition("...")
+    base = await _compared(req, base_text)
+    head = await _compared(req, head_text)
+
     paging = req.paging(COMPARED_COMMITS)
     paged = req.query("page") or req.query("per_page")
     result = await req.run(
@@ -169,9 +167,8 @@ async def _compared(req: ApiRequest, text: str) -> Rev:
     """Resolves ``REV``, ``OWNER:REV`` or ``OWNER:REPO:REV``."""
     where, _, word = text.rpartition(":")
     names = req.full_name(req.register).lower(), f"{req.parts['owner']}/{req.parts['repo']}".lower()
-    if where and not any(
-        f"{name}/".startswith(f"{where.lower().replace(':', '/')}/") for name in names
-    ):
+    prefix = where.lower().replace(":", "/") + "/"
+    if where and not any(f"{name}/".startswith(prefix) for name in names):
         raise problem(
             "content-absent",
             "Not Found: gitquorum does not compare commits of different repositories.",
@@ -181,13 +178,14 @@ async def _compared(req: ApiRequest, text: str) -> Rev:
 
 async def archive_link(form: str, req: ApiRequest) -> Response:
     """Redirects to the archive, because some clients require a redirect here."""
-    return RedirectResponse(
-        f"{req.api_url}/archive/{form}/{await _commit_id(req)}", 302, {"cache-control": "no-store"}
-    )
+    archives_url = f"{req.api_url}/archive/{form}"
+    oid = await _commit_id(req)
+    return RedirectResponse(f"{archives_url}/{oid}", 302, {"cache-control": "no-store"})
 
 
 async def archive(req: ApiRequest) -> ASGIApp:
-    if (form := req.parts["form"]) not in ARCHIVES:
+    form = req.parts["form"]
+    if form not in ARCHIVES:
         raise problem("content-absent", "Not Found: the archive format must be zip or tar.gz.")
     oid = await _commit_id(req)
     stem = f"{req.full_name(req.register).replace('/', '-')}-{oid[:7]}"
@@ -205,7 +203,9 @@ async def _commit_id(req: ApiRequest) -> str:
 async def _json_or_raw(req: ApiRequest, result: CallResult) -> ASGIApp:
     if not result.raw:
         return req.answer(result)
-    media_type = f"application/vnd.github.raw{result.charset and '; charset=utf-8'}"
+    media_type = "application/vnd.github.raw"
+    if result.charset:
+        media_type += "; charset=utf-8"
     return await download(req, Blob(result.oid, result.size_bytes), media_type)
 
 
@@ -214,7 +214,8 @@ def _filters(req: ApiRequest) -> tuple[str, ...]:
     for name in ("author", "committer"):
         value = req.query(name)
         if value:
-            options.append(f"--{name}=<{literal_pattern(value)}{'>' if '@' in value else '@'}")
+            end = ">" if "@" in value else "@"
+            options.append(f"--{name}=<{literal_pattern(value)}{end}")
     for name, option in (("since", "--max-age"), ("until", "--min-age")):
         value = req.query(name)
         if value:

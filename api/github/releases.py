@@ -73,7 +73,8 @@ class _Fields(Struct):
             for name, value in asdict(self).items()
             if value is not None and hasattr(old, name)
         }
-        new = replace(old, **given | {"target": self.target or old.target})
+        given["target"] = self.target or old.target
+        new = replace(old, **given)
         if imported := self.imported:
             published_ms = imported.published_ms or old.published_ms
             new = replace(
@@ -104,21 +105,22 @@ async def create(req: ApiRequest) -> Response:
     if not asked.tag:
         raise problem("invalid-request", "Invalid request: tag_name is required.")
     await req.read_repository()
-    release = await _save(
-        req,
-        Release(0, asked.tag, default_branch(req.register), req.login, latest_ms=UNRANKED),
-        asked,
-    )
+    target = default_branch(req.register)
+    blank = Release(id=0, tag=asked.tag, target=target, author=req.login, latest_ms=UNRANKED)
+    release = await _save(req, blank, asked)
     req.headers["location"] = f"{req.api_url}/releases/{release.id}"
     return req.answer(_shown(req, release), 201)
 
 
 async def update(req: ApiRequest) -> Response:
-    return req.answer(_shown(req, await _save(req, await _release(req), req.decode_body(_Fields))))
+    old = await _release(req)
+    release = await _save(req, old, req.decode_body(_Fields))
+    return req.answer(_shown(req, release))
 
 
 async def delete(req: ApiRequest) -> Response:
-    await _write(req, await _release(req), lambda old, *_: replace(old, deleted=True))
+    release = await _release(req)
+    await _write(req, release, lambda old, *_: replace(old, deleted=True))
     return req.answer(None, 204)
 
 
@@ -142,38 +144,15 @@ async def upload_asset(req: ApiRequest) -> Response:
     Unlike on GitHub, ``replaces`` names an asset that the same change removes, and ``digest``
     states the expected content."""
     release = await _release(req)
-    headers = req.request.headers
+    asset = await _announced_asset(req)
     files = req.service.files
-    length = headers.get("content-length", "")
-    content_type = headers.get("content-type") or "application/octet-stream"
-    if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
-        raise lfs_problem("length-required")
-    if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
-        raise problem(
-            "invalid-request",
-            f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.",
-        )
-    asset = Asset(
-        id=0,
-        name=_file_name(req.query("name")),
-        label=req.query("label"),
-        content_type=content_type,
-        sha256=_NO_HASH,
-        size_bytes=int(length),
-        uploader=req.login,
-    )
-    imported = imported_in_query(req)
-    if imported:
-        await check_importer(req)
-        asset = replace(asset, origin=imported.origin, uploader=imported.author or req.login)
-    body = RequestBody(req.request.receive, dict(headers.raw), req.config)
+    body = RequestBody(req.request.receive, dict(req.request.headers.raw), req.config)
     account = req.who.holder.partition("/")[0]
 
     def add(old: Release, _: Sequence[Release], now_ms: int) -> Release:
         kept = (each for each in old.assets if str(each.id) != req.query("replaces"))
-        return replace(
-            old, assets=tuple(sorted((*kept, replace(asset, id=now_ms)), key=attrgetter("id")))
-        )
+        by_id = sorted((*kept, replace(asset, id=now_ms)), key=attrgetter("id"))
+        return replace(old, assets=tuple(by_id))
 
     async def check() -> None:
         _check_right(req, release)
@@ -197,16 +176,18 @@ async def upload_asset(req: ApiRequest) -> Response:
                 outcome, file = await files.upload_unhashed(
                     req.register, size, checked(pieces), by=req.by, account=account
                 )
+        except ClientGone as error:
+            raise ClientDisconnect from error
         except (BodyRefused, FileRefused, DiskFull) as error:
-            raise (
-                ClientDisconnect if isinstance(error, ClientGone) else problem_of(error)
-            ) from error
+            raise problem_of(error) from error
+
         require_committed(req, outcome)
         if req.query("digest") not in ("", f"sha256:{file.sha256}"):
             raise problem(
                 "invalid-request",
                 f"The asset does not match its digest: sha256:{file.sha256} has arrived.",
             )
+
         release = await _release(req)
         asset = replace(asset, sha256=file.sha256)
         release = await _write(req, release, add, uploaded=asset)
@@ -214,13 +195,42 @@ async def upload_asset(req: ApiRequest) -> Response:
     return req.answer(_shown_asset(req, release, added), 201)
 
 
+async def _announced_asset(req: ApiRequest) -> Asset:
+    """Returns the asset that an upload's headers and query describe. It has no ID or hash yet."""
+    headers = req.request.headers
+    length = headers.get("content-length", "")
+    content_type = headers.get("content-type") or "application/octet-stream"
+    if not (length.isdecimal() and len(length) < 19) or "content-encoding" in headers:
+        raise lfs_problem("length-required")
+    if not int(length) or max(len(req.query("label")), len(content_type)) > NAME_LENGTH_MAX:
+        raise problem(
+            "invalid-request",
+            f"The asset is empty, or its label or type exceeds {NAME_LENGTH_MAX} characters.",
+        )
+
+    asset = Asset(
+        id=0,
+        name=_file_name(req.query("name")),
+        label=req.query("label"),
+        content_type=content_type,
+        sha256=_NO_HASH,
+        size_bytes=int(length),
+        uploader=req.login,
+    )
+    imported = imported_in_query(req)
+    if imported:
+        await check_importer(req)
+        asset = replace(asset, origin=imported.origin, uploader=imported.author or req.login)
+    return asset
+
+
 async def delete_asset(req: ApiRequest) -> Response:
     release, asset = await _asset(req)
-    await _write(
-        req,
-        release,
-        lambda old, *_: replace(old, assets=tuple(it for it in old.assets if it.id != asset.id)),
-    )
+
+    def remove(old: Release, *_: object) -> Release:
+        return replace(old, assets=tuple(each for each in old.assets if each.id != asset.id))
+
+    await _write(req, release, remove)
     return req.answer(None, 204)
 
 
@@ -270,6 +280,7 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
             "invalid-request",
             "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.",
         )
+
     req.service.metadata.check_level()
     new = asked.applied(old, (), 1)
     _check_right(req, old, new)
@@ -277,19 +288,17 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if asked.imported:
         await check_importer(req)
         return await _write(req, old, asked.applied)
-    tag = (
-        await _missing_tag(req, new)
-        if not new.draft and (new.tag != old.tag or not old.published_ms)
-        else None
-    )
+
+    publishes_tag = not new.draft and (new.tag != old.tag or not old.published_ms)
+    tag = await _missing_tag(req, new) if publishes_tag else None
     return await _write(req, old, asked.applied, tag=tag)
 
 
 async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
     """Returns the tag to create for the release, or ``None`` if it exists."""
     ref = _tag_ref(release)
-    # Do not create the tag: an outpost may already have a different one.
     if req.service.outposts.of(req.register.repository):
+        # Do not create the tag: an outpost may already have a different one.
         for _ in range(TAG_POLLS):
             if ref in req.register.refs:
                 return None
@@ -299,6 +308,7 @@ async def _missing_tag(req: ApiRequest, release: Release) -> NewTag | None:
             "conflict",
             f"The tag {release.tag} has not reached the home region. Push the tag, and try again.",
         )
+
     if ref in req.register.refs:
         return None
     oid = await commit_of(req, release.target)
@@ -322,11 +332,11 @@ def _check_right(req: ApiRequest, *releases: Release) -> None:
         RefUpdate(ref, ZERO_OID, register.object_format.empty_tree)
         for ref in set(map(_tag_ref, releases))
     ]
-    if not access.open:
-        for ref, reason in protect.refused(
-            access.state, req.who, register.repository, register.head, creations
-        )[0].items():
-            raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
+    if access.open:
+        return
+    refused = protect.refused(access.state, req.who, register.repository, register.head, creations)
+    for ref, reason in refused[0].items():
+        raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
 
 
 async def _write(

@@ -77,15 +77,14 @@ async def user(req: ApiRequest) -> Response:
     login = owner_in_path(req) if named else req.login
     if req.signed_in and login != req.login and login not in access.state.records:
         await access.try_refresh()  # another node may just have created the account
+
     shown = owner_of(req, login)
-    if login == req.login or not (
-        req.signed_in or isinstance(access.state.records.get(login), Group)
-    ):
+    reveals_kind = req.signed_in or isinstance(access.state.records.get(login), Group)
+    if login == req.login or not reveals_kind:
         shown = github.user(_config(req), login)
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
-    return req.answer(
-        shown | _PROFILE | unknown | {"site_admin": not named and req.may(Right.ADMIN, CLUSTER)}
-    )
+    is_site_admin = not named and req.may(Right.ADMIN, CLUSTER)
+    return req.answer(shown | _PROFILE | unknown | {"site_admin": is_site_admin})
 
 
 async def organization(req: ApiRequest) -> Response:
@@ -119,7 +118,8 @@ async def index(req: ApiRequest) -> Response:
     found, total, cursor = await listing.select(
         req, owner, listing.filter_of(req), paging.window, req.query("after")
     )
-    req.link(paging, total if total < paging.window.stop + listing.COUNTED_MAX else None, cursor)
+    is_exact = total < paging.window.stop + listing.COUNTED_MAX
+    req.link(paging, total if is_exact else None, cursor)
     return req.answer([summary(req, each) for each in found])
 
 
@@ -140,7 +140,8 @@ async def show(req: ApiRequest, status: int = 200) -> Response:
     name = await req.target()
     first = await listing.change_after(req, name, register.deleted_at_version)
     last = await listing.change_after(req, name, register.position.version - 1)
-    created, changed = (timestamp(each.at_ms // 1000 if each else 0) for each in (first, last))
+    created = timestamp(first.at_ms // 1000 if first else 0)
+    changed = timestamp(last.at_ms // 1000 if last else 0)
     history = {
         "created_at": created,
         "updated_at": changed,
@@ -157,20 +158,18 @@ async def create(req: ApiRequest) -> Response:
         # Fail early: Terraform deletes a new repository if its follow-up update fails.
         fixed.repository_settings(req)
     elif req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
-        fixed.check(
-            {
-                name: value
-                for name, value in fixed.fields(req).items()
-                if value and name in _UNSUPPORTED
-            },
-            {},
-        )
+        given = fixed.fields(req)
+        unsupported = {key: value for key, value in given.items() if value and key in _UNSUPPORTED}
+        fixed.check(unsupported, {})
+
     asked = req.decode_body(_NewRepository)
     name = RepositoryName.new(f"{req.parts.get('owner') or _own_name(req)}/{asked.name}")
     if asked.auto_init:
         await req.service.names.admit_creation(req.by, name)
         await req.service.quotas.check(name.owner_id, README_BYTES)
-    new = _created(req, name, await req.service.names.create(name, by=req.by, head=None, key=None))
+
+    outcome = await req.service.names.create(name, by=req.by, head=None, key=None)
+    new = _created(req, name, outcome)
     try:
         await _initialize(new, name, asked)
     except (Problem, QuotaExceeded, RecordRefused) as error:
@@ -188,32 +187,26 @@ async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewReposito
     visibility = _visibility(new, asked)
     if (visibility != "private" or asked.description) and not new.service.access.open:
         patch = {str(name).lower(): {**patch_for(visibility), "about": asked.description or ""}}
-        require_committed(new, await new.service.edits.edit(new.by, patch))
+        outcome = await new.service.edits.edit(new.by, patch)
+        require_committed(new, outcome)
         await new.service.access.try_refresh()
+
     if asked.auto_init:
-        body = msgspec.json.encode(
-            {
-                "message": "Initial commit",
-                "content": b64encode(f"# {name.name}\n".encode()).decode(),
-            }
-        )
-        await contents.write_file(
-            "put_file", replace(new, parts={**new.parts, "path": "README.md"}, body=body)
-        )
+        readme = b64encode(f"# {name.name}\n".encode()).decode()
+        body = msgspec.json.encode({"message": "Initial commit", "content": readme})
+        put = replace(new, parts={**new.parts, "path": "README.md"}, body=body)
+        await contents.write_file("put_file", put)
 
 
 def _visibility(req: ApiRequest, asked: _NewRepository) -> Visibility:
     """Below the level that has internal repositories, ``internal`` means private, as it does on the
     nodes of 0.4.0."""
-    if asked.visibility == "internal" and req.service.status.state().levels.allows(
-        Feature.INTERNAL_REPOSITORIES
-    ):
-        return "internal"
-    return (
-        "public"
-        if asked.visibility == "public" or (not asked.visibility and asked.private is False)
-        else "private"
-    )
+    if asked.visibility == "internal":
+        levels = req.service.status.state().levels
+        return "internal" if levels.allows(Feature.INTERNAL_REPOSITORIES) else "private"
+    if asked.visibility:
+        return "public" if asked.visibility == "public" else "private"
+    return "public" if asked.private is False else "private"
 
 
 async def fork(req: ApiRequest) -> Response:
@@ -227,11 +220,10 @@ async def fork(req: ApiRequest) -> Response:
         )
     owner = asked.organization or req.query("organization") or req.query("org")
     name = RepositoryName.new(f"{owner or _own_name(req)}/{asked.name or req.parts['repo']}")
-    new = _created(
-        req,
-        name,
-        (await req.service.forks.fork(await req.target(), name, by=req.by, key=None)).outcome,
-    )
+
+    parent = await req.target()
+    forked = await req.service.forks.fork(parent, name, by=req.by, key=None)
+    new = _created(req, name, forked.outcome)
     await new.read_repository()
     return await show(new, 202)
 

@@ -198,6 +198,7 @@ class AccessRoutes:
         rights = documented(
             {200: RepositoryAccess}, ("bad-name", "repository-absent", *READ_PROBLEMS), headers=link
         )
+
         add("GET", "/whoami", self.whoami, "whoAmI", documented({200: WhoAmI}, READ_PROBLEMS))
         add(
             "GET",
@@ -267,7 +268,7 @@ class AccessRoutes:
             name = await self._service.edits.present_name(by(request), check_name(name))
         state = access.state
         last, is_cut, _ = after.partition(" ")
-        all_ = right_of(state, who, CLUSTER) >= Right.ADMIN
+        sees_hashes = right_of(state, who, CLUSTER) >= Right.ADMIN
 
         def page() -> AccessPage:
             named = []
@@ -284,7 +285,7 @@ class AccessRoutes:
             if not name:
                 names += islice(editable(state, who, last), limit + 1)
 
-            records, cut = records_page(state, names[:limit], after, entries, hashes=all_)
+            records, cut = records_page(state, names[:limit], after, entries, hashes=sees_hashes)
             following = cut or (names[len(records) - 1] if len(names) > len(records) else "")
             return AccessPage(records=records, next=write_cursor(following) if following else None)
 
@@ -310,12 +311,13 @@ class AccessRoutes:
         names = self._service.access.state.all_names(about) if about else ()
         wanted = [each for each in page.changes if about is None or concerns(each, *names)]
         visible = await visible_changes(self._service, request.state.who, wanted)
-        all_ = is_admin(self._service.access, request)
-        shown = AccessLog(changes=[_change(each, hashes=all_) for each in visible], next=page.next)
-        query = {"account": about} if about else {}
-        headers = (
-            None if page.next is None else link_next(request, since=page.next, limit=limit, **query)
-        )
+
+        sees_hashes = is_admin(self._service.access, request)
+        listed = [_change(each, hashes=sees_hashes) for each in visible]
+        shown = AccessLog(changes=listed, next=page.next)
+        if page.next is None:
+            return answer(shown)
+        headers = link_next(request, since=page.next, limit=limit, account=about or None)
         return answer(shown, headers=headers)
 
     async def of_repository(
@@ -331,28 +333,27 @@ class AccessRoutes:
         access = self._service.access
         await refresh_records(access, request.headers)
         state = access.state
+
         following = None
         if account is not None:
             account = state.present_owner(account)
-            holders = [
-                *filter(None, [role_of_account(state, name.key, account)]),
-                *visible_to(state.repository(name.key)),
-            ]
+            own = role_of_account(state, name.key, account)
+            holders = [own] if own else []
+            holders += visible_to(state.repository(name.key))
         else:
-            listed = islice(
-                roles_of(state, name.key, access.now, read_cursor(cursor)), limit and limit + 1
-            )
+            remaining = roles_of(state, name.key, access.now, read_cursor(cursor))
+            listed = islice(remaining, limit + 1 if limit else None)
             async with self._listing:
                 found = await asyncio.to_thread(list, listed)
             holders = [holder for _, holder in found[:limit]]
             following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None
+
         roles = [Role(who=who, may=str(right), because=why) for who, right, why in holders]
         shown = RepositoryAccess(
             repo_id=state.lists.shown(register), access=roles, account=account, next=following
         )
-        return answer(
-            shown, headers=link_next(request, cursor=following, limit=limit) if following else None
-        )
+        headers = link_next(request, cursor=following, limit=limit) if following else None
+        return answer(shown, headers=headers)
 
     async def change(
         self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = ""
@@ -378,6 +379,7 @@ class AccessRoutes:
         refs = None if isinstance(wish.refs, msgspec.UnsetType) else wish.refs
         if minutes and wish.days is not msgspec.UNSET:
             raise problem("bad-record", "Specify either days or minutes, not both.")
+
         asked = TokenRequest(
             holder=wish.holder,
             name=wish.name,
@@ -394,6 +396,7 @@ class AccessRoutes:
         refused = not_committed(made.outcome)
         if refused:
             return refused
+
         token = made.token
         shown = TokenMade(
             token=made.secret,

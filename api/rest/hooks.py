@@ -1,5 +1,4 @@
-"""``/hooks``: webhooks over REST. Responses never include the path of a hook's URL, which may be a
-secret."""
+"""``/hooks``: webhooks over REST. Responses omit the path of a hook's URL, which may be secret."""
 
 from typing import Annotated, Literal
 
@@ -97,6 +96,7 @@ class HookRoutes:
         changed = documented(
             {200: AccessChanged, 202: Unsettled}, (*named, "bad-record", *WRITE_PROBLEMS)
         )
+
         add(
             "GET", "/hooks", self.show, "listHooks", listed, query=["repository", "cursor", "limit"]
         )
@@ -132,9 +132,8 @@ class HookRoutes:
         )
         following = states.next and write_cursor(states.next)
         headers = link_next(request, cursor=following, limit=limit) if following else None
-        return answer(
-            HookList(hooks=[_shown(state) for state in states], next=following), headers=headers
-        )
+        hooks = [_shown(state) for state in states]
+        return answer(HookList(hooks=hooks, next=following), headers=headers)
 
     async def add(self, request: Request) -> Response:
         """Add a hook. Its signing secret is shown only in this response."""
@@ -146,25 +145,22 @@ class HookRoutes:
         refused = not_committed(made.outcome)
         if refused:
             return refused
-        return answer(
-            HookMade(
-                name=wish.name,
-                target=made.hook.target,
-                repos=list(made.hook.repos),
-                secret=made.secret,
-            ),
-            201,
+        shown = HookMade(
+            name=wish.name, target=made.hook.target, repos=list(made.hook.repos), secret=made.secret
         )
+        return answer(shown, 201)
 
     async def remove(self, request: Request, hook: HookPath) -> Response:
         """Remove a hook from the repositories that the caller administers.
         Pending events are discarded."""
-        return changed_answer(await self._service.hooks.remove(by(request), hook))
+        outcome = await self._service.hooks.remove(by(request), hook)
+        return changed_answer(outcome)
 
     async def adopt(self, request: Request, hook: HookPath) -> Response:
         """Take over a hook from its creator.
         It then belongs to its repositories, all of which the caller must administer."""
-        return changed_answer(await self._service.hooks.adopt(by(request), hook))
+        outcome = await self._service.hooks.adopt(by(request), hook)
+        return changed_answer(outcome)
 
     async def test(self, request: Request, hook: HookPath) -> Response:
         """Send a test event from this node, and wait up to 10 s for the receiver."""

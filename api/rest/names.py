@@ -49,8 +49,7 @@ class _Settings(msgspec.Struct, forbid_unknown_fields=True):
 
 
 def _body(title: str, required: dict[str, Any], **properties: Any) -> dict[str, Any]:
-    """Describes a request body for OpenAPI. ``required`` maps each required field to an example
-    value."""
+    """Describes a request body for OpenAPI. ``required`` maps each required field to an example."""
     shape = {"title": title, "type": "object", "additionalProperties": False}
     return {**shape, "required": list(required), "properties": properties, "example": required}
 
@@ -90,6 +89,7 @@ class NameRoutes:
         named = documented({200: Named, 202: Unsettled}, naming)
         page = documented({200: TrashPage}, READ_PROBLEMS, headers={200: ("Link",)})
         add = self.router.add
+
         add(
             "POST",
             "/repos/{owner}/{repo}/rename",
@@ -147,15 +147,11 @@ class NameRoutes:
             if (last := each.last)
         ]
         following = write_cursor(shown[-1]["id"]) if len(found) > limit else None
-        page = TrashPage(
-            days=self._service.access.state.lists.trash_days, repositories=shown, next=following
-        )
-        return answer(
-            page,
-            headers=link_next(request, cursor=following, limit=limit, owner=owner)
-            if following
-            else None,
-        )
+        days = self._service.access.state.lists.trash_days
+        page = TrashPage(days=days, repositories=shown, next=following)
+        if not following:
+            return answer(page)
+        return answer(page, headers=link_next(request, cursor=following, limit=limit, owner=owner))
 
     async def configure(self, request: Request) -> Response:
         """Set how long the trash keeps repositories.
@@ -169,16 +165,14 @@ class NameRoutes:
         The path takes its id, not its name."""
         to = (await read_json(request, _Undelete, self._config)).to
         new = None if to is msgspec.UNSET else RepositoryName.new(to)
-        return self._answer(
-            request, name, await self._service.names.undelete(name.key, new, by=by(request))
-        )
+        outcome = await self._service.names.undelete(name.key, new, by=by(request))
+        return self._answer(request, name, outcome)
 
     async def purge(self, request: Request, name: Name) -> Response:
         """Erase a repository in the trash. This cannot be undone.
         The path takes its id, not its name."""
-        return self._answer(
-            request, name, await self._service.names.purge(name.key, by=by(request))
-        )
+        outcome = await self._service.names.purge(name.key, by=by(request))
+        return self._answer(request, name, outcome)
 
     def _answer(self, request: Request, name: RepositoryName, outcome: Outcome | None) -> Response:
         note(request, outcome)

@@ -131,14 +131,8 @@ class UndoRoutes:
         if following is not None:
             headers |= link_next(request, ref=ref, until=following, limit=limit)
         changes = await asyncio.to_thread(lambda: [_shown(entry) for entry in entries])
-        return answer(
-            Reflog(
-                repo_id=self._service.access.state.lists.shown(register),
-                entries=changes,
-                next=following,
-            ),
-            headers=headers,
-        )
+        repo_id = self._service.access.state.lists.shown(register)
+        return answer(Reflog(repo_id=repo_id, entries=changes, next=following), headers=headers)
 
     async def restore(self, request: Request, name: Name) -> Response:
         """Restore a ref to an earlier value.
@@ -147,12 +141,13 @@ class UndoRoutes:
         old = ZERO_OID if asked.expected is None else from_spelling(asked.expected)
         update = RefUpdate(RefName(asked.ref), old, from_spelling(asked.to))
         await self._service.reads.read(name, Consistency.LINEARIZABLE, client=self._client(request))
+
+        txn = take_txn(request.scope)
         try:
-            outcome = await restore_ref(
-                self._service.pushes, name, update, by(request), take_txn(request.scope)
-            )
+            outcome = await restore_ref(self._service.pushes, name, update, by(request), txn)
         except NotRestored as error:
             raise problem("ref-not-restored", f"{update.ref}: {error}.") from error
+
         note(request, outcome)
         if outcome.kind in (OutcomeKind.UNKNOWN, OutcomeKind.ABORTED):
             return unconfirmed(name, outcome)
@@ -171,12 +166,11 @@ class UndoRoutes:
 def _shown(entry: ReflogEntry) -> RefChange:
     request = entry.request
     update = entry.update
-    old, new = (None if oid == ZERO_OID else oid for oid in (update.old, update.new))
     return RefChange(
         version=entry.version,
         ref=update.ref,
-        old=old,
-        new=new,
+        old=None if update.old == ZERO_OID else update.old,
+        new=None if update.new == ZERO_OID else update.new,
         actor=request.actor,
         at_ms=request.at_ms,
         transaction_id=request.txn,
