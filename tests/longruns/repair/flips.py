@@ -493,7 +493,7 @@ def run(
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n\n")[0])
     parser.add_argument("--count", type=int, default=200, help="how many flips that matter")
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--json", action="store_true")

@@ -171,7 +171,7 @@ def flaws(result: dict[str, Any]) -> list[str]:
 
 
 def main() -> int:
-    parser = argparse.ArgumentParser(description=(__doc__ or "").splitlines()[0])
+    parser = argparse.ArgumentParser(description=(__doc__ or "").partition("\n\n")[0])
     parser.add_argument("--count", type=int, default=10_000)
     given = parser.parse_args()
     # Exit cleanly, so that the cleanup code stops the nodes.
