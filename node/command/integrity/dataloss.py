@@ -265,9 +265,11 @@ def _add_differing_refs(sources: list[Source], lists: Mapping[str, Mapping[str, 
         )
 
 
-def _stored_refs(node: ClusterNode, ids: Iterable[str]) -> Iterator[tuple[str, Mapping[str, str]]]:
+def _stored_refs(
+    node: ClusterNode, names: Iterable[str]
+) -> Iterator[tuple[str, Mapping[str, str]]]:
     with closing(Connection(node.url, TIMEOUT_S)) as connection:
-        for each in ids:
+        for each in names:
             yield each, DiskMap(str, _received_refs(connection, node, each))
 
 

@@ -336,7 +336,7 @@ class Home:
         if listed is None:
             return configured
 
-        found = {}
+        found: dict[str, str] = {}
         for node, each in listed.nodes.items():
             if each.state != "removed":
                 url = each.address(configured.get(node))
