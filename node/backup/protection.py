@@ -35,6 +35,15 @@ def unfinished_restore(
     return None
 
 
+def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -> None:
+    """Removes the ``transfer`` field from saved records if the cluster's level does not allow it.
+    The interim rules and the description stay."""
+    marked = [record for record in saved.values() if "transfer" in record]
+    if marked and not Feature.TRANSFERS.allowed_at(source.level()):
+        for record in marked:
+            del record["transfer"]
+
+
 def _is_interim(record: ShownRecord) -> bool:
     return "transfer" in record or record.get("about") == IN_PROGRESS
 

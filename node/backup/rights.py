@@ -35,7 +35,7 @@ from node.backup.objects import objects_of
 from node.backup.omissions import omissions
 from node.backup.owners import Owners
 from node.backup.proof import value_of
-from node.backup.protection import Protections
+from node.backup.protection import Protections, drop_unsupported_markers
 from node.backup.source import Source
 from node.catalog.repositories import is_right
 from node.client import renames
@@ -72,6 +72,7 @@ class Rights:
         self._identity = identity
         self._listed = bool(backup.names)
         self._saved = saved_records(folder, backup)
+        drop_unsupported_markers(source, self._saved)
         self._caller = get(source.url, "/whoami").body_as(WhoAmI)
         closed = self._caller.get("access") == "tokens"
         if self._saved and not closed:
