@@ -73,31 +73,30 @@ def usable(key_set: Iterable[Mapping[str, Any]]) -> Keys:
     keys = []
     for each in key_set:
         try:
-            implied = (
-                _RSA
-                if each.get("kty") == "RSA"
-                else ["EdDSA" if each.get("kty") == "OKP" else None]
-            )
-            found = [
-                jwt.PyJWK(dict(each), name)
-                for name in ([each["alg"]] if each.get("alg") else implied)
-            ]
-            operations = each.get("key_ops") or ["verify"]  # some libraries publish an empty list
-            signs = each.get("use", "sig") == "sig" and (
-                "verify" in operations or "sign" in operations
-            )
+            found = [jwt.PyJWK(dict(each), name) for name in _algorithms_of(each)]
+            operations = each.get("key_ops") or ["verify"]  # Some libraries publish an empty list.
+            is_for_signatures = each.get("use", "sig") == "sig"
+            signs = is_for_signatures and ("verify" in operations or "sign" in operations)
         except (jwt.PyJWTError, ValueError, TypeError, NotImplementedError, UnsupportedAlgorithm):
             continue
         keys += [key for key in found if signs and key.algorithm_name in ALGORITHMS]
     return keys
 
 
+def _algorithms_of(key: Mapping[str, Any]) -> Sequence[str | None]:
+    """Returns the algorithms that a key allows. ``None`` lets PyJWT derive one from the key."""
+    if key.get("alg"):
+        return [key["alg"]]
+    if key.get("kty") == "RSA":
+        return _RSA
+    return ["EdDSA"] if key.get("kty") == "OKP" else [None]
+
+
 def named(keys: Keys, key_id: str) -> Keys:
     """Returns the keys that a JWT with this key id may be signed with.
     A JWT or a key without an id matches any."""
-    return [key for key in keys if not key_id or str(key.key_id) == key_id] or [
-        key for key in keys if not key.key_id
-    ]
+    matching = [key for key in keys if not key_id or str(key.key_id) == key_id]
+    return matching or [key for key in keys if not key.key_id]
 
 
 def secret_key(client_secret: str, algorithm: str) -> jwt.PyJWK:
@@ -111,7 +110,8 @@ def check_signature(secret: str, algorithm: str, keys: Keys) -> None:
     """Raises ``BadSignature`` unless one of the keys has signed the JWT, with an algorithm that the
     key allows."""
     problem = NOT_ALLOWED
-    for key in [key for key in keys if key.algorithm_name == algorithm][:CANDIDATES_MAX]:
+    candidates = [key for key in keys if key.algorithm_name == algorithm]
+    for key in candidates[:CANDIDATES_MAX]:
         try:
             jwt.api_jws.decode(
                 secret,
@@ -160,10 +160,9 @@ def credential(
     problem = _out_of_time(claims, now, any_lifetime)
     if problem:
         return Credential(flaw=f"this login of {name} {problem}")
-    if not (
-        now.passed(1000 * (_begins(claims) - CLOCKS_S))
-        and now.ahead(1000 * (claims["exp"] + CLOCKS_S))
-    ):
+    begins_ms = 1000 * (_begins(claims) - CLOCKS_S)
+    ends_ms = 1000 * (claims["exp"] + CLOCKS_S)
+    if not (now.passed(begins_ms) and now.ahead(ends_ms)):
         return Credential(unsure=UNDECIDED_EXPIRY)
     # Rules contain only strings, so numbers and booleans are compared in their JSON spelling: 42,
     # true.
@@ -179,9 +178,10 @@ def credential(
 def has_ended(claims: Mapping[str, Any], now: Now) -> bool:
     """Whether a JWT that need not have an expiry may have expired."""
     ends = claims.get("exp")
-    return ends is not None and not (
-        type(ends) in (int, float) and ends > now.latest_ms / 1000 - CLOCKS_S
-    )
+    if ends is None:
+        return False
+    is_valid = type(ends) in (int, float) and ends > now.latest_ms / 1000 - CLOCKS_S
+    return not is_valid
 
 
 def _begins(claims: Mapping[str, Any]) -> float:

@@ -40,6 +40,7 @@ Quota = Annotated[int, msgspec.Meta(ge=0, lt=2**53)]
 (``service/write/quotas.py``)."""
 
 Topic = Annotated[str, msgspec.Meta(pattern=r"\A[a-z0-9][a-z0-9-]{0,49}\Z")]
+_LostFile = Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")]
 
 SYSTEM = "gitquorum"
 """The owner name of gitquorum's internal repositories. Only operators may write to them."""
@@ -152,10 +153,8 @@ class Protection(_Strict, frozen=True):
                 f"a rule can require at most {CONTEXTS_MAX} statuses: "
                 "let one CI job report for several"
             )
-        if not all(
-            0 < len(context) <= CONTEXT_LENGTH_MAX and context.isprintable()
-            for context in self.statuses or ()
-        ):
+        contexts = self.statuses or ()
+        if not all(0 < len(each) <= CONTEXT_LENGTH_MAX and each.isprintable() for each in contexts):
             raise ValueError(
                 f"the context of a status must have 1 to {CONTEXT_LENGTH_MAX} printable characters"
             )
@@ -206,8 +205,7 @@ class User(_Strict, frozen=True, tag_field="kind", tag="user"):
 
 
 class Team(_Strict, frozen=True):
-    """Describes a group that was created as a team through GitHub's API. These fields grant no
-    rights."""
+    """A group that was created as a team through GitHub's API. These fields grant no rights."""
 
     organization: str
     name: Annotated[str, msgspec.Meta(min_length=1, max_length=255)]
@@ -243,7 +241,8 @@ class Removed(_Strict, frozen=True, tag_field="kind", tag="removed"):
     The former name then stands for that owner in every decision (N8)."""
 
     def __post_init__(self) -> None:
-        _check_owners([self.renamed_to] if self.renamed_to else [])
+        if self.renamed_to:
+            check_owner(self.renamed_to)
 
     def refusal(self, name: str) -> str:
         if self.renamed_to:
@@ -275,10 +274,7 @@ class RepositoryRecord(_Strict, frozen=True):
     quota_bytes: Quota | None = None
     archive_lfs: bool = False
     """Whether archives contain large files instead of their pointers."""
-    lost_files: Annotated[
-        tuple[Annotated[str, msgspec.Meta(pattern=r"\A(?:[0-9a-f]{16}|[0-9a-f]{64})\Z")], ...],
-        msgspec.Meta(max_length=LOST_FILES_MAX),
-    ] = ()
+    lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     transfer: Transfer | None = None
     """The restore that has yet to write the saved settings. It grants and forbids nothing."""
@@ -324,9 +320,8 @@ def tag_of(name: str) -> RefName:
     A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
         return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
-    return RefName(
-        (REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX) + name.replace("/.", "/%2E")
-    )
+    prefix = REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX
+    return RefName(prefix + name.replace("/.", "/%2E"))
 
 
 def name_of(tag: str) -> Name:
@@ -376,64 +371,37 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
     uses it."""
     tokens = inline(tokens_of(record)).values()
     keys = keys_of(record).values()
-    yield (
-        Feature.PARTS,
-        f"having more than {INLINE_TOKENS_MAX} tokens",
-        len(tokens) > INLINE_TOKENS_MAX,
-    )
-    yield (
-        Feature.PARTS,
-        f"having more than {RECORD_BYTES_MAX} bytes of settings",
-        record and size_of(record) > RECORD_BYTES_MAX,
-    )
+    has_many_tokens = len(tokens) > INLINE_TOKENS_MAX
+    is_large = record and size_of(record) > RECORD_BYTES_MAX
+    limits_refs = any(token.refs for token in tokens) or any(key.refs for key in keys)
+    has_titles = any(key.title for key in keys)
+    yield Feature.PARTS, f"having more than {INLINE_TOKENS_MAX} tokens", has_many_tokens
+    yield Feature.PARTS, f"having more than {RECORD_BYTES_MAX} bytes of settings", is_large
     yield Feature.QUOTAS, "a quota", quota_of(record) is not None
     yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
-    yield (
-        Feature.JOB_TOKENS,
-        "a limit to refs",
-        any(token.refs for token in tokens) or any(key.refs for key in keys),
-    )
-    yield (
-        Feature.GITHUB_SETTINGS,
-        "a key title that is not a valid, unused key name",
-        any(key.title for key in keys),
-    )
-    yield (
-        Feature.OWNER_RULES,
-        "a rule for all repositories of an owner",
-        isinstance(record, User | Group) and record.protect,
-    )
+    yield Feature.JOB_TOKENS, "a limit to refs", limits_refs
+    yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", has_titles
+
+    if isinstance(record, User | Group):
+        yield Feature.OWNER_RULES, "a rule for all repositories of an owner", record.protect
     for rule in protect_of(record).values():
         checks = rule.statuses is not None or rule.strict or rule.bypass or rule.terraform
+        names_reporters = rule.reporters != EVERY_WRITER
         yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
-        yield (
-            Feature.STATUS_REPORTERS,
-            "naming whose statuses count",
-            rule.reporters != EVERY_WRITER,
-        )
-    yield (
-        Feature.FURTHER_LINKS,
-        "a second link at one issuer",
-        isinstance(record, User) and any(map(is_further, record.links)),
-    )
-    yield Feature.GITHUB_SETTINGS, "a team", isinstance(record, Group) and record.team
-    yield (
-        Feature.OWNER_RENAMES,
-        "renaming an account or a group",
-        isinstance(record, Removed) and record.renamed_to,
-    )
-    yield (
-        Feature.WRITERS_CREATE,
-        "letting writers create repositories",
-        isinstance(record, Group) and record.writers_create,
-    )
+        yield Feature.STATUS_REPORTERS, "naming whose statuses count", names_reporters
+
+    if isinstance(record, User):
+        has_further_links = any(map(is_further, record.links))
+        yield Feature.FURTHER_LINKS, "a second link at one issuer", has_further_links
+    if isinstance(record, Group):
+        yield Feature.GITHUB_SETTINGS, "a team", record.team
+        yield Feature.WRITERS_CREATE, "letting writers create repositories", record.writers_create
+    if isinstance(record, Removed):
+        yield Feature.OWNER_RENAMES, "renaming an account or a group", record.renamed_to
     if isinstance(record, RepositoryRecord):
+        is_long = len(record.about) > SHORT_ABOUT_MAX
         yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal
-        yield (
-            Feature.LONG_DESCRIPTIONS,
-            f"a description over {SHORT_ABOUT_MAX} characters",
-            len(record.about) > SHORT_ABOUT_MAX,
-        )
+        yield Feature.LONG_DESCRIPTIONS, f"a description over {SHORT_ABOUT_MAX} characters", is_long
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
@@ -444,11 +412,9 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
         yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
         yield Feature.OWNED_HOOKS, "limiting a webhook to refs", record.refs
-        yield (
-            Feature.OWNED_HOOKS,
-            "a webhook that belongs to its repositories",
-            record.owned is not None or record.deleted,
-        )
+        has_ownership = record.owned is not None or record.deleted
+        yield Feature.OWNED_HOOKS, "a webhook that belongs to its repositories", has_ownership
+
     for pattern in _ref_patterns_of(record):
         yield Feature.WILDCARDS, f"the pattern {pattern!r}", not is_plain(pattern)
 
@@ -490,11 +456,9 @@ def stored(record: Some) -> Some:
 def size_of(record: Record) -> int:
     """Returns a record's size in bytes.
     An account's size includes the flag that disables it, so disabling never fails."""
-    return len(
-        encode(
-            msgspec.structs.replace(record, disabled=True) if isinstance(record, User) else record
-        )
-    )
+    if isinstance(record, User):
+        record = msgspec.structs.replace(record, disabled=True)
+    return len(encode(record))
 
 
 def with_fields(record: Some, fields: Mapping[Any, object]) -> Some:

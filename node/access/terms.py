@@ -228,11 +228,8 @@ def _terms_in_part(entry: PartEntry | Dropped) -> Iterator[tuple[Term, str, str]
         if token.expires_at:
             yield Term.EXPIRY, entry.part, f"{max(0, int(token.expires_at.timestamp())):012}"
         return
-    yield (
-        Term.IN_PART,
-        in_part_text(Term.MEMBER if entry.of == "members" else Term.GRANTEE, entry.key),
-        entry.part,
-    )
+    kind = Term.MEMBER if entry.of == "members" else Term.GRANTEE
+    yield Term.IN_PART, in_part_text(kind, entry.key), entry.part
     if entry.value == "admin":
         yield Term.ADMIN_ENTRY, entry.part, entry.key
 
@@ -330,7 +327,5 @@ def term_text(visibility: str, key: str) -> str:
 
 def term_texts(record: RepositoryRecord) -> set[str]:
     """Returns the texts of a repository's ``Term.WORD`` terms."""
-    return {
-        term_text(record.visibility, key_of(word))
-        for word in words_of(" ".join((record.about, *record.topics)))
-    }
+    words = words_of(" ".join((record.about, *record.topics)))
+    return {term_text(record.visibility, key_of(word)) for word in words}

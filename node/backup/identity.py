@@ -53,20 +53,18 @@ def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
         return False
     if backup.cluster_id and backup.cluster_id == source.cluster_id:
         return True
-    keys = (
-        [ACCESS_REPOSITORY.key]
-        if backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories
-        else backup.repositories
-    )
+
+    accounts_decide = backup.cluster_id and ACCESS_REPOSITORY.key in backup.repositories
+    keys = [ACCESS_REPOSITORY.key] if accounts_decide else backup.repositories
     for key in keys:
         found = source.snapshot(key)
-        if found:
-            if source.has_committed(key, backup.repositories[key].position):
-                return True
+        if not found:
+            continue
+        if source.has_committed(key, backup.repositories[key].position):
+            return True
+        if not backup.cluster_id:
             with suppress(Damaged):
-                if not backup.cluster_id and _began_alike(
-                    value_of(folder, backup, key), found[0], source
-                ):
+                if _began_alike(value_of(folder, backup, key), found[0], source):
                     return True
     return False
 
@@ -103,24 +101,24 @@ class Identity:
         in_place = (
             present.repository == saved_id and present.deleted_at_version < saved.position.version
         )
-        if present.position == saved.position or (
-            in_place and self._source.has_committed(saved_id, saved.position)
-        ):
-            if self.lost_outpost(backup, saved_id):
-                return "behind" if present.position == saved.position else "diverged"
-            return "same" if present.position == saved.position else "ahead"
+        if present.position == saved.position:
+            return "behind" if self.lost_outpost(backup, saved_id) else "same"
+        if in_place and self._source.has_committed(saved_id, saved.position):
+            return "diverged" if self.lost_outpost(backup, saved_id) else "ahead"
+
         creation = self._source.creation(present)
-        if in_place and (
-            creation == saved.creation if saved.creation else _shares_keys(backup, self._source)
-        ):
-            return self._after_rollback(backup, saved_id, present)
+        if in_place:
+            if saved.creation:
+                is_rolled_back = creation == saved.creation
+            else:
+                is_rolled_back = _shares_keys(backup, self._source)
+            if is_rolled_back:
+                return self._after_rollback(backup, saved_id, present)
         if may_succeed(present.repository, saved_id) and self.state(saved_id) == "abandoned":
             return self._after_recovery(backup, saved_id, present)
-        return (
-            self._after_restore(backup, saved_id, present, creation)
-            if creation.restored_from
-            else "other"
-        )
+        if creation.restored_from:
+            return self._after_restore(backup, saved_id, present, creation)
+        return "other"
 
     def lost_outpost(self, backup: Backup, home_id: RepoId) -> bool:
         """Whether a saved outpost has pushes that were not yet at home, and that the cluster has
@@ -173,11 +171,8 @@ class Identity:
             first.files.update(file.sha256 for file in (request.lfs.adds if request.lfs else ()))
         wanted = _Content.of(saved)
         relation = self._by_content(saved, present)
-        if (
-            relation != "same"
-            and first.files >= wanted.files
-            and (first.refs == wanted.refs or first.packs > wanted.packs)
-        ):
+        has_history = first.refs == wanted.refs or first.packs > wanted.packs
+        if relation != "same" and first.files >= wanted.files and has_history:
             return "ahead"
         return relation
 
@@ -196,9 +191,9 @@ class Identity:
         relation = self._by_content(wanted, present)
         if relation == "same":
             return relation
-        if creation.restored_from == saved.position.digest or (
-            is_sibling and _Content.of(present).includes(wanted)
-        ):
+        if creation.restored_from == saved.position.digest:
+            return "ahead"
+        if is_sibling and _Content.of(present).includes(wanted):
             return "ahead"
         return "ahead" if origin and self._leads_to(backup, saved_id, origin) else relation
 
@@ -210,10 +205,8 @@ class Identity:
         if creation and creation.restored_from == saved.position.digest:
             return True
         value = value_of(self._folder, later, origin.repository)
-        if (
-            origin.repository != saved_id
-            or not value.deleted_at_version < saved.position.version < value.position.version
-        ):
+        is_later = value.deleted_at_version < saved.position.version < value.position.version
+        if origin.repository != saved_id or not is_later:
             return False
         lost = (copy for _, each in self._folder.newest_first() for copy in each.only_copies or ())
         return not any(

@@ -58,10 +58,8 @@ class Losses:
         list are compared."""
         previous = None
         for number, backup in self._folder.newest_first():
-            for copy in chain(
-                self._folder.only_copies(backup),
-                self._changed_since(number, backup, is_previous=not previous),
-            ):
+            changed = self._changed_since(number, backup, is_previous=not previous)
+            for copy in chain(self._folder.only_copies(backup), changed):
                 self._check(copy)
             previous = previous or backup
             if backup.only_copies is not None:
@@ -84,14 +82,11 @@ class Losses:
         }
         for key, saved in backup.repositories.items():
             now = self._made.repositories.get(key)
-            if key in backup.outposts or (
-                now and now.position == saved.position and key not in homes
-            ):
+            is_unchanged = now and now.position == saved.position and key not in homes
+            if key in backup.outposts or is_unchanged:
                 continue
-            if is_previous or (
-                saved.position.version > lost.get(key, 0)
-                and self._identity.state(key) != "abandoned"
-            ):
+            follows_loss = saved.position.version > lost.get(key, 0)
+            if is_previous or (follows_loss and self._identity.state(key) != "abandoned"):
                 yield OnlyCopy(number, key, backup.key_of(key), saved.position, "unverified")
 
     def _restored_since(self, previous: Backup) -> Iterator[OnlyCopy]:
@@ -134,18 +129,15 @@ class Losses:
         if copy.repository == ACCESS_REPOSITORY.key:
             if self._identity.continues(backup, ACCESS_REPOSITORY.key, served=True):
                 return None
-            return _REASONS.get(
-                Rights(self._source, self._folder, backup, self._identity).relation(copy.number)
-            )
+            rights = Rights(self._source, self._folder, backup, self._identity)
+            return _REASONS.get(rights.relation(copy.number))
         if restored := self._restored.get(copy.position.digest):
-            return (
-                None
-                if any(self._is_finished(key, backup, copy.repository) for key in restored)
-                else "unfinished"
-            )
-        return self._lost(backup, copy.repository) or (
-            "large files" if self._has_lacking_files(backup, copy) else None
-        )
+            is_finished = any(self._is_finished(key, backup, copy.repository) for key in restored)
+            return None if is_finished else "unfinished"
+        reason = self._lost(backup, copy.repository)
+        if not reason and self._has_lacking_files(backup, copy):
+            return "large files"
+        return reason
 
     def _lost(self, backup: Backup, key: RepoId) -> Reason | None:
         identity = self._identity
@@ -158,11 +150,8 @@ class Losses:
         ):
             return None
         keys = identity.successors(key) if recovered else [key]
-        relations = [
-            identity.relation(backup, key, found[0])
-            for each in keys
-            if (found := self._source.snapshot(each))
-        ]
+        snapshots = map(self._source.snapshot, keys)
+        relations = [identity.relation(backup, key, found[0]) for found in snapshots if found]
         if any(each in CONTINUING for each in relations) or (recovered and keys and not relations):
             return None
         return next((_REASONS[each] for each in relations if each in _REASONS), "missing")

@@ -66,9 +66,8 @@ class Source:
         self._listed = False
 
     def _signers(self) -> Signers:
-        return msgspec.json.decode(
-            self._get("", "backups cannot be made or restored", Response.read), type=Signers
-        )
+        body = self._get("", "backups cannot be made or restored", Response.read)
+        return msgspec.json.decode(body, type=Signers)
 
     def close(self) -> None:
         self._connection.close()
@@ -113,9 +112,8 @@ class Source:
         since = 0
         more = True
         while more:
-            page = msgspec.json.decode(
-                self._get(f"/{member}?since={since}", member, Response.read), type=SummaryPage
-            )
+            body = self._get(f"/{member}?since={since}", member, Response.read)
+            page = msgspec.json.decode(body, type=SummaryPage)
             # Repository lists were enabled during paging: restart.
             if since and self._listed != (page.journal == LISTED):
                 since = 0
@@ -138,11 +136,10 @@ class Source:
     def named(self, name: RepoId) -> Register | None:
         """Returns the repository that currently has this name."""
         listed = copies(self.url, name=name, fresh=True)
-        ids = (
-            [name]
-            if listed is None
-            else [each.id for each in listed if each.state == "live" and each.name.lower() == name]
-        )
+        if listed is None:
+            ids = [name]
+        else:
+            ids = [each.id for each in listed if each.state == "live" and each.name.lower() == name]
         found = self.snapshot(ids[0]) if ids else None
         return found[0] if found else None
 
@@ -219,11 +216,9 @@ class Source:
         changes = (change for since in versions for change in self.changes(name, since, since + 1))
         change = next(change for change in changes if change.kind is ChangeKind.CREATE)
         key = change.requests[0].key or ""
-        restored_from = (
-            key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
-            if key.startswith(RESTORE_KEY_PREFIX)
-            else ""
-        )
+        restored_from = ""
+        if key.startswith(RESTORE_KEY_PREFIX):
+            restored_from = key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
         return Creation(
             change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent
         )
@@ -237,11 +232,11 @@ class Source:
                 (pack.size_bytes, "pack", pack.sha256),
                 (pack.index_size_bytes, "idx", pack.index_sha256),
             )
-            whole = all(
-                folder.put(_pieces(answer, size), kind, digest) == digest
-                for size, kind, digest in parts
-            )
-            return whole and not answer.read()
+            for size, kind, digest in parts:
+                received = folder.put(_pieces(answer, size), kind, digest)
+                if received != digest:
+                    return False
+            return not answer.read()
 
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
@@ -249,10 +244,8 @@ class Source:
         """Copies a large file. Returns whether it arrived intact."""
 
         def store(answer: Response) -> bool:
-            return (
-                folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256) == file.sha256
-                and not answer.read()
-            )
+            received = folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256)
+            return received == file.sha256 and not answer.read()
 
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
@@ -271,15 +264,13 @@ class Source:
             try:
                 return self._once(path, what, read)
             except (CommandError, NodeSilent) as error:
-                if (
-                    isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE
-                ) or not repeats.again(str(error)):
+                is_final = isinstance(error, CommandError) and error.code is not Exit.UNAVAILABLE
+                if is_final or not repeats.again(str(error)):
                     raise
 
     def _once(self, path: str, what: str, read: Callable[[Response], Got]) -> Got:
-        with self._connection.request(
-            "GET", f"/snapshots{path}", authorization(self.url) | self._headers
-        ) as answer:
+        headers = authorization(self.url) | self._headers
+        with self._connection.request("GET", f"/snapshots{path}", headers) as answer:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
                 raise refuse(answer.answer(), what)
             return read(answer)

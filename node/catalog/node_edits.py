@@ -72,12 +72,8 @@ def mark_gone(nodes: NodeList, node: NodeId) -> NodeList:
     region = nodes.region_of(node)
     active = nodes.within(region, "active")
     needed = nodes.replicas if region == nodes.home else max(1, nodes.read_replicas)
-    if (
-        node not in active
-        or nodes.within(region, "gone")
-        or needed is None
-        or len(active) <= needed
-    ):
+    can_be_spared = needed is not None and len(active) > needed
+    if node not in active or nodes.within(region, "gone") or not can_be_spared:
         return nodes
     return _in_state(nodes, node, "gone")
 

@@ -257,8 +257,7 @@ class Lists:
         return RepoId(self.entries.get(key, NO_ENTRY).leads_to or key)
 
     def name_of(self, repository: str, default: str = "") -> str:
-        """Returns the current name of the repository with this id, or its last name if it was
-        deleted."""
+        """Returns the current name of the repository with this id, or its last one."""
         listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
         return (listing.name or repository) if listing else (default or repository)
 
@@ -273,12 +272,10 @@ class Lists:
         return RepoId((listing and listing.outpost_of) or repository)
 
     def outpost(self, repository: str) -> Outpost | None:
-        """Returns the settings of the outpost with this id, or ``None`` once the outpost has been
-        removed."""
+        """Returns the settings of the outpost with this id, or ``None`` once it is removed."""
         home = self.get(self.home_id(repository))
-        return (
-            next((each for each in home.outposts if each.id == repository), None) if home else None
-        )
+        outposts = home.outposts if home else ()
+        return next((each for each in outposts if each.id == repository), None)
 
     def named(self, register: Register) -> RepositoryName:
         """Returns what ``resolve`` would return for the repository's current name."""
@@ -289,20 +286,16 @@ class Lists:
         """Returns the live repository that currently has this name."""
         repository = self.id_of(name)
         listing = self.get(repository)
-        return (
-            repository
-            if listing and listing.state == "live" and listing.key == name.lower()
-            else None
-        )
+        if listing and listing.state == "live" and listing.key == name.lower():
+            return repository
+        return None
 
     def is_live(self, repository: str) -> bool:
         """Whether clients may use this id."""
         listing = self.entries.get(repository, NO_ENTRY).listing
-        return (
-            listing.state == "live"
-            if listing
-            else not self.complete or repository == ACCESS_REPOSITORY.key
-        )
+        if listing:
+            return listing.state == "live"
+        return not self.complete or repository == ACCESS_REPOSITORY.key
 
     def subject(self, repository: str) -> RepoId:
         """Returns the name used to look up a repository's rights (N4). A deleted repository's name
@@ -311,11 +304,9 @@ class Lists:
         if listing and listing.outpost_of:
             return self.subject(listing.outpost_of)
         name = RepoId((listing and listing.name.lower()) or repository)
-        return (
-            name
-            if listing is None or listing.state == "live"
-            else RepoId(f"{name.partition('/')[0]}/")
-        )
+        if listing is None or listing.state == "live":
+            return name
+        return RepoId(f"{name.partition('/')[0]}/")
 
     def resolve(self, name: RepositoryName, via: str = "") -> RepositoryName:
         """Resolves a name at this version only.
@@ -326,9 +317,9 @@ class Lists:
         via = via or (name.via if isinstance(name, Resolved) else "")
         repository = self.id_of(via or asked.key)
         listing = self.get(repository)
-        present = (
-            RepositoryName.parse(listing.name) if listing and listing.state == "live" else asked
-        )
+        present = asked
+        if listing and listing.state == "live":
+            present = RepositoryName.parse(listing.name)
         has_outposts = bool(listing and listing.outposts)
         return Resolved(
             present.owner, present.name, repository, asked, has_outposts=has_outposts, via=via
@@ -337,9 +328,8 @@ class Lists:
     def id_now(self, name: RepositoryName) -> RepoId:
         """Returns the id that a request's name leads to at this version.
         It may have been resolved at an earlier one."""
-        return self.id_of(
-            (name.via if isinstance(name, Resolved) else "") or requested_name(name).key
-        )
+        via = name.via if isinstance(name, Resolved) else ""
+        return self.id_of(via or requested_name(name).key)
 
 
 NO_ENTRY = Entry()
@@ -401,11 +391,9 @@ def entry_tag(key: str) -> RefName:
 def key_of(tag: str) -> RepoId | None:
     """Extracts the repository's id or name from a tag.
     Returns ``None`` if the tag does not start with ``ENTRY_PREFIX``."""
-    return (
-        RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", "."))
-        if tag.startswith(ENTRY_PREFIX)
-        else None
-    )
+    if not tag.startswith(ENTRY_PREFIX):
+        return None
+    return RepoId(tag.removeprefix(ENTRY_PREFIX).replace("%2E", "."))
 
 
 def cluster_tag(key: str) -> RefName:

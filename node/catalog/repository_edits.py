@@ -104,17 +104,10 @@ def is_free_for(access: AccessState, name: RepositoryName, account: str) -> bool
     names = access.spellings(name.key)
 
     def has_deleted(before: Listing | None) -> bool:
-        deleted = (
-            before is not None
-            and before.key in names
-            and before.state in ("trash", "erasing", "erased")
-        )
-        return bool(
-            deleted
-            and before
-            and before.last
-            and client_of(before.last.by) in access.names_of(account)
-        )
+        if before is None or before.last is None or before.key not in names:
+            return False
+        is_deleted = before.state in ("trash", "erasing", "erased")
+        return is_deleted and client_of(before.last.by) in access.names_of(account)
 
     return all(has_deleted(lists.get(lists.id_of(each))) for each in names if each in lists.entries)
 
@@ -131,18 +124,16 @@ def renamed(
     before = _settled(access.lists, repository)
     if before.name == str(name):
         return {}
-    tags = listed(
-        access.lists, repository, replace(before, name=str(name), last=step, pending=True)
-    )
+    listing = replace(before, name=str(name), last=step, pending=True)
+    tags = listed(access.lists, repository, listing)
     if before.key == name.key:
         return tags
     _check_free(access, name, repository)
     keep_access |= _has_same_owner(access, before, name)
     settings = _carried(_settings(access, before), keep_access=keep_access)
     after = access.updated({tag_of(name.key): encode(settings or RepositoryRecord())})
-    tags |= hook_edits.tags_of(
-        hook_edits.renamed(after, before.key, name.key, keep_access=keep_access)
-    )
+    hooks = hook_edits.renamed(after, before.key, name.key, keep_access=keep_access)
+    tags |= hook_edits.tags_of(hooks)
     return tags | {
         tag_of(before.key): None,
         tag_of(name.key): None if settings is None else encode(settings),
@@ -174,27 +165,22 @@ def deleted(access: AccessState, repository: RepoId, step: Transition) -> Tags:
         after = replace(before, state="erasing", settings=None)
     tags = listed(access.lists, repository, replace(after, last=step, pending=True))
     tags |= hook_edits.tags_of(hook_edits.deleted(access, before, step))
-    return tags | {tag_of(before.key): None} if before.state == "live" else tags
+    if before.state == "live":
+        tags[tag_of(before.key)] = None
+    return tags
 
 
 def redated(lists: Lists, repository: RepoId, at_ms: int) -> Tags:
     """Moves a deletion that is dated after ``at_ms`` back to that time.
     Its time in the trash keeps its length."""
     before = lists.get(repository)
-    if (
-        before is None
-        or before.state != "trash"
-        or before.pending
-        or before.last is None
-        or before.last.at_ms <= at_ms
-    ):
+    if before is None or before.state != "trash" or before.pending:
+        return {}
+    if before.last is None or before.last.at_ms <= at_ms:
         return {}
     until_ms = before.until_ms - before.last.at_ms + at_ms
-    return listed(
-        lists,
-        repository,
-        replace(before, last=replace(before.last, at_ms=at_ms), until_ms=until_ms),
-    )
+    deletion = replace(before.last, at_ms=at_ms)
+    return listed(lists, repository, replace(before, last=deletion, until_ms=until_ms))
 
 
 def undeleted(
@@ -225,9 +211,9 @@ def undeleted(
         if keys:
             # Serializes key additions (S3).
             tags[KEYS_TAG] = f"{repository} {step.version}".encode()
-    resumed = hook_edits.undeleted(
-        access.updated({tag_of(name.key): tags[tag_of(name.key)]}), before, name.key
-    )
+
+    with_settings = access.updated({tag_of(name.key): tags[tag_of(name.key)]})
+    resumed = hook_edits.undeleted(with_settings, before, name.key)
     return tags | hook_edits.tags_of(resumed)
 
 
@@ -237,13 +223,8 @@ def finished(lists: Lists, repository: RepoId, step: Transition) -> Tags:
     listing = lists.get(repository)
     if listing is None or not listing.pending or listing.last != step:
         return {}
-    return listed(
-        lists,
-        repository,
-        replace(
-            listing, pending=False, state="erased" if step.action == "erased" else listing.state
-        ),
-    )
+    state = "erased" if step.action == "erased" else listing.state
+    return listed(lists, repository, replace(listing, pending=False, state=state))
 
 
 def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
@@ -252,9 +233,8 @@ def listed(lists: Lists, repository: RepoId, listing: Listing) -> Tags:
     entries = {repository: replace(_next(lists, repository), listing=short)}
     if listing.state == "live":
         named = entries.get(listing.key) or _next(lists, listing.key)
-        entries[listing.key] = replace(
-            named, leads_to="" if listing.key == repository else repository
-        )
+        leads_to = "" if listing.key == repository else repository
+        entries[listing.key] = replace(named, leads_to=leads_to)
     return {entry_tag(key): msgspec.json.encode(entry) for key, entry in entries.items()}
 
 
@@ -262,17 +242,15 @@ def touched(lists: Lists, name: str) -> Tags:
     """Bumps a repository's revision, so that a settings change conflicts with a concurrent rename
     or deletion (N4)."""
     repository = lists.holder(name)
-    return (
-        {entry_tag(repository): msgspec.json.encode(_next(lists, repository))} if repository else {}
-    )
+    if not repository:
+        return {}
+    return {entry_tag(repository): msgspec.json.encode(_next(lists, repository))}
 
 
 def _next(lists: Lists, key: str) -> Entry:
-    return (
-        replace(lists.entries[key], revision=lists.entries[key].revision + 1)
-        if key in lists.entries
-        else NO_ENTRY
-    )
+    if key not in lists.entries:
+        return NO_ENTRY
+    return replace(lists.entries[key], revision=lists.entries[key].revision + 1)
 
 
 def _settled(lists: Lists, repository: RepoId) -> Listing:
@@ -324,24 +302,27 @@ def transfer_changes(
     for repository in repositories:
         old = access.lists.get(repository)
         new = after.lists.get(repository)
-        if (
-            old is None
-            or new is None
-            or _has_same_owner(access, old, RepositoryName.parse(new.name))
-        ):
+        if old is None or new is None:
+            continue
+        if _has_same_owner(access, old, RepositoryName.parse(new.name)):
             continue
         moved = True
-        was, now = (access.present_owner(each.key.partition("/")[0]) for each in (old, new))
-        yield SettingChange(new.key, "owner", "", was, now)
-        settings = (
-            _settings(access, old)
-            if old.state == "live"
-            else old.settings and access.bound(old.settings)
-        )
+        old_owner = access.present_owner(old.key.partition("/")[0])
+        new_owner = access.present_owner(new.key.partition("/")[0])
+        yield SettingChange(new.key, "owner", "", old_owner, new_owner)
+
+        if old.state == "live":
+            settings = _settings(access, old)
+        else:
+            settings = old.settings and access.bound(old.settings)
         # The trash keeps the names that grantees had then.
         for each in between(new.key, settings, after.record(new.key)):
             entry = access.present_owner(each.name) if each.setting == "grants" else each.name
             yield SettingChange(each.record, each.setting, entry, each.before, each.after)
-    for name in (name_of(tag) for tag in tags if moved and tag.startswith(tag_of(PREFIX))):
+
+    if not moved:
+        return
+    hooks = (name_of(tag) for tag in tags if tag.startswith(tag_of(PREFIX)))
+    for name in hooks:
         if right_to_record(access, who, name) >= Right.ADMIN:
             yield from between(name, access.record(name), after.record(name))

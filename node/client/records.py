@@ -50,13 +50,12 @@ def repository_key(text: str) -> RepoId:
 def records(url: str, only: str = "", *, entries: bool = True) -> dict[str, ShownRecord]:
     """Returns all records that the caller may edit, by name. The node may omit the records other
     than ``only``, and without ``entries`` also the members, grants and tokens."""
-    query = f"entries={ENTRIES_PER_PAGE if entries else 0}" + (
-        f"&name={quote(only)}" if only else ""
-    )
+    query = f"entries={ENTRIES_PER_PAGE if entries else 0}"
+    if only:
+        query += f"&name={quote(only)}"
+    pages = _pages(url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage)
     found: dict[str, ShownRecord] = {}
-    for page in _pages(
-        url, f"/access?limit={PAGE}", query, "access records cannot be read", AccessPage
-    ):
+    for page in pages:
         for name, each in page["records"].items():
             if name in found:
                 _prepend_entries(cast("dict[str, Any]", found[name]), cast("dict[str, Any]", each))
@@ -80,7 +79,9 @@ def roles(url: str, repository: str, account: str = "") -> RepositoryAccess:
         repo_id=pages[0].get("repo_id", repository),
         access=[role for page in pages for role in page["access"]],
     )
-    return found | {"account": pages[0].get("account") or account} if account else found
+    if account:
+        found["account"] = pages[0].get("account") or account
+    return found
 
 
 def _pages(url: str, path: str, query: str, what: str, shape: type[Listing]) -> Iterator[Listing]:
@@ -192,17 +193,12 @@ def is_begun(present: ShownRecord, wanted: ShownRecord) -> bool:
     """Whether a record is exactly what some, but not all, of the requests that create ``wanted``
     leave behind."""
     written: Patch = {}
-    # ``transfer.steps_of`` writes an owner's rules last.
+    # ``patches.steps_of`` writes an owner's rules last.
     rules_follow = "kind" in wanted and "protect" in wanted
-    pieces = list(
-        _pieces(
-            {
-                field: value
-                for field, value in wanted.items()
-                if not (rules_follow and field == "protect")
-            }
-        )
-    )
+    patch: Patch = dict(wanted)
+    if rules_follow:
+        del patch["protect"]
+    pieces = list(_pieces(patch))
     for piece in pieces if rules_follow else pieces[:-1]:
         for field, value in (piece or {}).items():
             written[field] = written[field] | value if field in written else value
@@ -244,10 +240,10 @@ def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
             if _is_by(job, who, renames):
                 found.append({"job": label, what: name})
                 commands.append(f"  gitquorum repo job {name} {label} --off")
-    return found, [
-        f"{who} created these credentials, which are still valid; to revoke them:",
-        *commands,
-    ] if found else []
+    if not found:
+        return [], []
+    heading = f"{who} created these credentials, which are still valid; to revoke them:"
+    return found, [heading, *commands]
 
 
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
@@ -276,9 +272,8 @@ def change(
     """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts
     for error messages. Without ``wikis``, the wikis of the patched repositories do not follow. A
     patch that was computed from a record needs a ``basis``: see ``change_record``."""
-    return bool(
-        applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis).get("changed")
-    )
+    answer = applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis)
+    return bool(answer.get("changed"))
 
 
 @linearizable_reads()

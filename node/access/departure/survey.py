@@ -82,14 +82,13 @@ class Survey:
         self._now = now
         self._level = level
         self._successor = successor
-        left = (
-            replace(self.record, disabled=True)
-            if isinstance(self.record, User) and not removing
-            else Removed()
-        )
-        self._after = (
-            access if left == self.record else access.updated({tag_of(name): encode(left)})
-        )
+
+        left: Record = Removed()
+        if isinstance(self.record, User) and not removing:
+            left = replace(self.record, disabled=True)
+        self._after = access
+        if left != self.record:
+            self._after = access.updated({tag_of(name): encode(left)})
         self._remaining = Remaining(self._after)
         self.names = tuple(access.names_of(name))
         """Its present and former names, by which other records and locks may refer to it."""
@@ -102,25 +101,18 @@ class Survey:
             # This position sorts before the name of any token.
             yield "!", list(self._own_settings())
         for label, token in parts.after(tokens_of(self.record), after):
-            yield (
-                label,
-                []
-                if token.ended(self._now)
-                else [self._stops("token", label, f"the token {label}")],
-            )
+            if token.ended(self._now):
+                yield label, []
+            else:
+                yield label, [self._stops("token", label, f"the token {label}")]
 
     def _own_settings(self) -> Iterator[Effect]:
         record = self.record
         name = self.name
         if isinstance(record, User):
             if record.admin and not any(map(self._remaining.is_enabled, self._after.admins())):
-                yield Effect(
-                    "unusable",
-                    "cluster",
-                    "",
-                    "",
-                    "no cluster admin is left: only an operator can appoint one",
-                )
+                text = "no cluster admin is left: only an operator can appoint one"
+                yield Effect("unusable", "cluster", "", "", text)
             for label, key in sorted(record.keys.items()):
                 if not key.ended(self._now):
                     yield self._stops("key", label, f"the SSH key {label}")
@@ -136,17 +128,11 @@ class Survey:
             )
         if self.removing and isinstance(record, User | Group):
             if record.quota_bytes is not None:
-                yield self._stops(
-                    "setting",
-                    "quota_bytes",
-                    f"the quota of {name} no longer limits its repositories",
-                )
+                text = f"the quota of {name} no longer limits its repositories"
+                yield self._stops("setting", "quota_bytes", text)
             for pattern in sorted(record.protect):
-                yield self._stops(
-                    "rule",
-                    pattern,
-                    f"the rule for {pattern} no longer protects the repositories of {name}",
-                )
+                text = f"the rule for {pattern} no longer protects the repositories of {name}"
+                yield self._stops("rule", pattern, text)
 
     def _stops(self, kind: Kind, label: str, text: str) -> Effect:
         return Effect("stops", kind, self.name, label, text)
@@ -326,15 +312,8 @@ class Survey:
     def groups(self, after: str) -> Section:
         """The account's memberships."""
         for group in sorted(each for each in self._groups if each > after):
-            effects = [
-                Effect(
-                    "stops",
-                    "membership",
-                    group,
-                    "",
-                    f"the role {self._groups[group]} in the group {group}",
-                )
-            ]
+            text = f"the role {self._groups[group]} in the group {group}"
+            effects = [Effect("stops", "membership", group, "", text)]
             if group in self._without_admin:
                 text = f"the group {group} has no admin left"
                 handover = {group: {"members": {self._successor: "admin"}}}
@@ -358,13 +337,13 @@ class Survey:
             for name in (*self.names, *self._names_of(self._groups))
         )
         for name in _merged([*owned, *granted, *ruled]):
-            gone = self.removing and name == self.name
-            yield (
-                name,
-                []
-                if gone
-                else [*self._rules(name), *(self._repository(name) if "/" in name else ())],
-            )
+            effects: list[Effect] = []
+            is_gone = self.removing and name == self.name
+            if not is_gone:
+                effects += self._rules(name)
+                if "/" in name:
+                    effects += self._repository(name)
+            yield name, effects
 
     def _repository(self, name: str) -> Iterator[Effect]:
         settings = self.access.named(name)
@@ -373,47 +352,31 @@ class Survey:
         if role:
             yield Effect("stops", "grant", name, "", f"the role {role} in the repository {name}")
         if owner in self.names:
-            state = (
-                f", which stays {settings.visibility}" if settings.visibility != "private" else ""
-            )
-            yield Effect(
-                "survives",
-                "repository",
-                name,
-                "",
-                f"the repository {name}{state}, with its grants and credentials",
-            )
+            text = f"the repository {name}"
+            if settings.visibility != "private":
+                text += f", which stays {settings.visibility}"
+            text += ", with its grants and credentials"
+            yield Effect("survives", "repository", name, "", text)
         if isinstance(self.record, Group):
             yield from self._hooks_of_members(name)
         through_group = owner in self._without_admin or any(
             self.access.role_among(settings.grants, each) == "admin" for each in self._emptied
         )
-        if (
-            owner in self.names or role == "admin" or through_group
-        ) and not self._remaining.repository_has_admin(name):
-            handover = (
-                {owner: {"members": {self._successor: "admin"}}}
-                if owner in self._without_admin
-                else None
-            )
-            handover = handover or {name: {"grants": {self._successor: "admin"}}}
-            yield Effect(
-                "unusable",
-                "repository",
-                name,
-                "",
-                f"the repository {name} has no admin left",
-                handover=handover,
-            )
+        was_admin = owner in self.names or role == "admin" or through_group
+        if was_admin and not self._remaining.repository_has_admin(name):
+            if owner in self._without_admin:
+                handover = {owner: {"members": {self._successor: "admin"}}}
+            else:
+                handover = {name: {"grants": {self._successor: "admin"}}}
+            text = f"the repository {name} has no admin left"
+            yield Effect("unusable", "repository", name, "", text, handover=handover)
 
     def _hooks_of_members(self, repository: str) -> Iterator[Effect]:
         """The hooks that read as their creator, who can read the repository only as a member of the
         group."""
         for name, hook in hook_rights.of_pattern(self.access, repository):
-            before, after = (
-                hook_rights.stopped(each, hook, self._now).keys()
-                for each in (self.access, self._after)
-            )
+            before = hook_rights.stopped(self.access, hook, self._now).keys()
+            after = hook_rights.stopped(self._after, hook, self._now).keys()
             if repository == min(after - before, default="") and f"{self.name}/*" not in hook.repos:
                 yield self._hook(name, hook)
 
@@ -422,32 +385,17 @@ class Survey:
         pattern."""
         rules = protect_of(self.access.record(record))
         owner = self.access.present_owner(record.partition("/")[0])
-        # The listed accounts may have written through the group.
-        gives_role = isinstance(self.record, Group) and "/" in record
         applying = {
             owner: protect_of(self._after.record(owner)),
             record: {**ALWAYS, **rules} if "/" in record else rules,
         }
-        matchers = (
-            {each: lookup({each: "yes"}) for patterns in applying.values() for each in patterns}
-            if rules
-            else {}
-        )
+        if not rules:
+            return
+        patterns = (pattern for each in applying.values() for pattern in each)
+        matchers = {pattern: lookup({pattern: "yes"}) for pattern in patterns}
+
         for pattern, rule in sorted(rules.items()):
-            places = [
-                _VERBS.get(each, each)
-                for each in NAME_LISTS
-                if not set(self.names).isdisjoint(getattr(rule, each))
-            ]
-            if places:
-                text = f"the right to {' and '.join(places)} in the rule for {pattern} of {record}"
-                yield Effect("stops", "rule", record, pattern, text)
-            if self._is_last_reporter(rule):
-                text = (
-                    f"nobody's statuses count for {pattern} in {record}; "
-                    "name another with gitquorum repo protect --reporter"
-                )
-                yield Effect("unusable", "rule", record, pattern, text)
+            yield from self._places_in_rule(record, pattern, rule)
             covering = [
                 (where, each)
                 for where in applying
@@ -463,22 +411,34 @@ class Survey:
                     for where, each in covering
                     for how in actions
                 }
-                named = {
-                    self.access.present_owner(name) for names in lists.values() for name in names
-                }
-                involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
-                by_name = any(
-                    set(ROLES).isdisjoint(names)
-                    for (_, _, how), names in lists.items()
-                    if how == actions[-1]
-                )
-                if (
-                    involved
-                    and by_name
-                    and all(lists.values())
-                    and not self._remaining.has_pusher(record, [*lists.values()])
-                ):
+                if self._loses_last_pusher(record, lists, actions[-1]):
                     yield from self._without_pusher(record, pattern, verb, lists)
+
+    def _places_in_rule(self, record: str, pattern: str, rule: Protection) -> Iterator[Effect]:
+        own = set(self.names)
+        fields = [field for field in NAME_LISTS if not own.isdisjoint(getattr(rule, field))]
+        if fields:
+            verbs = " and ".join(_VERBS.get(field, field) for field in fields)
+            text = f"the right to {verbs} in the rule for {pattern} of {record}"
+            yield Effect("stops", "rule", record, pattern, text)
+        if self._is_last_reporter(rule):
+            text = (
+                f"nobody's statuses count for {pattern} in {record}; "
+                "name another with gitquorum repo protect --reporter"
+            )
+            yield Effect("unusable", "rule", record, pattern, text)
+
+    def _loses_last_pusher(self, record: str, lists: _Lists, action: str) -> bool:
+        """Whether the departure leaves no account that all these lists admit."""
+        named = {self.access.present_owner(name) for names in lists.values() for name in names}
+        # The listed accounts may have written through the group.
+        gives_role = isinstance(self.record, Group) and "/" in record
+        involved = gives_role or not named.isdisjoint((*self.names, *self._groups))
+        for_action = (names for (_, _, each), names in lists.items() if each == action)
+        by_name = any(set(ROLES).isdisjoint(names) for names in for_action)
+        if not (involved and by_name and all(lists.values())):
+            return False
+        return not self._remaining.has_pusher(record, [*lists.values()])
 
     def _is_last_reporter(self, rule: Protection) -> bool:
         if not rule.statuses or rule.credentials or not set(ROLES).isdisjoint(rule.reporters):
@@ -517,32 +477,19 @@ class Survey:
                 f"the role write; to allow writing to all of {record}: "
                 f"gitquorum repo grant {record} {successor} write"
             )
-        yield Effect(
-            "unusable",
-            "rule",
-            record,
-            pattern,
-            f"nobody can {verb} {pattern} in {record}",
-            handover=patch or None,
-        )
+
+        text = f"nobody can {verb} {pattern} in {record}"
+        yield Effect("unusable", "rule", record, pattern, text, handover=patch or None)
         if successor and lacking:
-            yield Effect(
-                "unusable",
-                "grant",
-                record,
-                pattern,
-                f"to {verb} {pattern}, {successor} still needs {lacking}",
-            )
+            text = f"to {verb} {pattern}, {successor} still needs {lacking}"
+            yield Effect("unusable", "grant", record, pattern, text)
 
     def _successor_right(self, record: str) -> Right:
         """The successor's right once it has become the admin of whatever has none."""
-        inherits = self.access.present_owner(record.partition("/")[0]) in self._without_admin
-        if inherits or (
-            "/" in record
-            and any(
-                each.kind == "repository" and each.handover for each in self._repository(record)
-            )
-        ):
+        if self.access.present_owner(record.partition("/")[0]) in self._without_admin:
+            return Right.ADMIN
+        effects = self._repository(record) if "/" in record else ()
+        if any(each.kind == "repository" and each.handover for each in effects):
             return Right.ADMIN
         return self._remaining.right(self._successor, record)
 
@@ -565,11 +512,9 @@ class Survey:
 def saved_settings(access: AccessState, repository: RepoId) -> RepositoryRecord | None:
     """Returns the settings that an undelete would restore, if the repository is in the trash."""
     listing = access.lists.get(repository)
-    return (
-        access.bound(listing.settings)
-        if listing and listing.state == "trash" and listing.settings
-        else None
-    )
+    if listing and listing.state == "trash" and listing.settings:
+        return access.bound(listing.settings)
+    return None
 
 
 def _merged(names: Iterable[Iterable[str]]) -> Iterator[str]:

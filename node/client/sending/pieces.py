@@ -82,12 +82,8 @@ class Sender:
             changed = {ref: oid for ref, oid in changed.items() if self.refs.get(ref) != oid}
         tips = set(changed.values())
         scratch = self._local.path / "piece.pack"
-        splitter = Splitter(
-            self._local,
-            self.refs.values(),
-            self.limits.get("pack_bytes_max", PACK_BYTES_MAX),
-            scratch,
-        )
+        pack_bytes_max = self.limits.get("pack_bytes_max", PACK_BYTES_MAX)
+        splitter = Splitter(self._local, self.refs.values(), pack_bytes_max, scratch)
         try:
             pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
             self._push(changed, pack, head)
@@ -140,8 +136,8 @@ class Sender:
         with ThreadPoolExecutor(1) as packer:
             while piece.tips:
                 pack = piece.pack.replace(piece.pack.with_suffix(".sending"))
-                number = number + 1
-                sent_bytes = sent_bytes + pack.stat().st_size
+                number += 1
+                sent_bytes += pack.stat().st_size
                 following = packer.submit(pieces.__next__)
                 try:
                     self._push(self._temporary(piece.tips), pack)
@@ -161,7 +157,7 @@ class Sender:
     def _push(self, refs: Mapping[str, str], pack: Path | None, head: str | None = None) -> None:
         done = 0
         for portion in portions(refs, head):
-            for _ in written(
+            pushes = written(
                 self._url,
                 self._name,
                 portion,
@@ -169,15 +165,17 @@ class Sender:
                 self._reporter,
                 old=self.refs,
                 missing_files=self.missing_files,
-            ):
-                self.changes = self.changes + 1
+            )
+            for _ in pushes:
+                self.changes += 1
                 pack = None
             for ref, oid in portion.items():
                 if is_zero(oid):
                     del self.refs[ref]
                 else:
                     self.refs[ref] = oid
-            if (done := done + len(portion)) < len(refs):
+            done += len(portion)
+            if done < len(refs):
                 self._reporter.progress(
                     f"{self._name}: {done:,} of {counted(len(refs), 'ref')} written"
                 )
@@ -185,11 +183,8 @@ class Sender:
 
 def refs_of(url: str, name: str) -> dict[str, str]:
     path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
-    return {
-        each["name"]: each["oid"]
-        for page in all_pages(url, path, "cursor", f"the refs of {name} cannot be read", RefPage)
-        for each in page["refs"]
-    }
+    pages = all_pages(url, path, "cursor", f"the refs of {name} cannot be read", RefPage)
+    return {each["name"]: each["oid"] for page in pages for each in page["refs"]}
 
 
 def all_pages(

@@ -89,9 +89,9 @@ def _planned(
     if wanted.name:
         _check_owner(wanted.name)
     caller = get(url, "/whoami").require("nothing was imported", WhoAmI)
-    api = SourceApi(
-        clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE), reporter, stopping
-    )
+
+    token = clean_token(os.environ.get(TOKEN_VARIABLE, ""), TOKEN_VARIABLE)
+    api = SourceApi(token, reporter, stopping)
     if not api.token:
         reporter.warning(f"{TOKEN_VARIABLE} is not set, so private repositories are not listed")
     host, repositories = find(api, hosts, reporter)
@@ -101,7 +101,8 @@ def _planned(
             f"{problem}; private repositories require a token in {TOKEN_VARIABLE}", Exit.NOT_FOUND
         )
     owner = _check_owner(wanted.name or host.owner.rpartition("/")[2])
-    if is_open := caller.get("access") == "open":
+    is_open = caller.get("access") == "open"
+    if is_open:
         reporter.warning(
             "the cluster has no access control: anyone can read these repositories, "
             "and their settings are left out"
@@ -114,9 +115,8 @@ def _planned(
     wanted = replace(wanted, git_settings=git_settings(host) if api.token else (), quiet=True)
     naming = Naming(host, owner, exclude)
     mover = Mover(url, wanted, host, api, reporter, stopping, with_settings=not is_open)
-    run = _Run(
-        url, naming, api, mover, reporter, partial(_in_parallel, jobs=jobs, stopping=stopping)
-    )
+    in_parallel = partial(_in_parallel, jobs=jobs, stopping=stopping)
+    run = _Run(url, naming, api, mover, reporter, in_parallel)
     with reporter.waiting("looking for wikis …"):
         run.plan(repositories)
     return run
@@ -152,14 +152,13 @@ class _Run:
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""
         waiting = [move for move in self.moves if move.result == "waiting"]
-        groups = (
-            [move for move in waiting if not move.wiki_of],
-            [move for move in waiting if move.wiki_of],
-        )
-        for count, move in enumerate(
-            (move for group in groups for move in self.in_parallel(self.mover.run, group)), start=1
-        ):
-            self.reporter.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
+        repositories = [move for move in waiting if not move.wiki_of]
+        wikis = [move for move in waiting if move.wiki_of]
+        count = 0
+        for group in (repositories, wikis):
+            for move in self.in_parallel(self.mover.run, group):
+                count += 1
+                self.reporter.progress(f"[{count}/{len(waiting)}] {move.name}: {move.result}")
 
     def compare(self) -> None:
         self._each(self.mover.compare, [move for move in self.moves if move.report])
@@ -228,17 +227,15 @@ def _in_parallel(
         try:
             step(move)
         except (CommandError, NodeSilent, OSError) as error:
-            move.fail(
-                str(error), code=error.code if isinstance(error, CommandError) else Exit.FAILED
-            )
+            code = error.code if isinstance(error, CommandError) else Exit.FAILED
+            move.fail(str(error), code=code)
         return move
 
     with ThreadPoolExecutor(jobs) as pool:
         try:
-            yield from (
-                future.result()
-                for future in as_completed([pool.submit(attempt, move) for move in moves])
-            )
+            futures = [pool.submit(attempt, move) for move in moves]
+            for future in as_completed(futures):
+                yield future.result()
         except BaseException:
             stopping.set()
             pool.shutdown(cancel_futures=True)
@@ -257,13 +254,7 @@ def git_settings(host: Host) -> list[tuple[str, str]]:
     parts = urlsplit(host.web)
     user = host.git_user
     name = f"credential.{parts.scheme}://{parts.netloc}.helper"
-    return [
-        (name, ""),
-        (
-            name,
-            (
-                f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" '
-                f'"{_TOKEN}"; }}; f'
-            ),
-        ),
-    ]
+    helper = (
+        f'!f() {{ test "$1" != get || printf "username={user}\\npassword=%s\\n" "{_TOKEN}"; }}; f'
+    )
+    return [(name, ""), (name, helper)]
