@@ -292,7 +292,7 @@ class Lists:
 
     def is_live(self, repository: str) -> bool:
         """Whether clients may use this id."""
-        listing = self.entries.get(repository, NO_ENTRY).listing
+        listing: Listing | None = self.entries.get(repository, NO_ENTRY).listing
         if listing:
             return listing.state == "live"
         return not self.complete or repository == ACCESS_REPOSITORY.key
