@@ -51,7 +51,7 @@ class ShownDeletion(TypedDict, total=False):
     erased_ms: int
 
 
-class ShownTransfer(TypedDict):
+class ShownUnfinishedRun(TypedDict):
     kind: str
     source: str
     phase: str
@@ -89,7 +89,7 @@ class ShownRecord(TypedDict, total=False):
     jobs: dict[str, ShownJob]
     archive_lfs: bool
     lost_files: list[str]
-    transfer: ShownTransfer
+    unfinished: ShownUnfinishedRun
 
     # A hook
     url: str

@@ -3,14 +3,14 @@ description, the topics, and the settings for large files.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
 an interim record reserves the protected refs for admins. If the restore is interrupted, the next
-run recognizes the interim record by its ``transfer`` field, and replaces it.
+run recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
 from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
-from node.access.transfers import Transfer
-from node.answers.records import ShownRecord, ShownRule, ShownTransfer
+from node.access.unfinished import UnfinishedRun
+from node.answers.records import ShownRecord, ShownRule, ShownUnfinishedRun
 from node.backup.folder import Folder
 from node.backup.remainder import Remainder
 from node.backup.source import Source
@@ -20,32 +20,32 @@ from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
 """The description that users see meanwhile.
-Without ``Feature.TRANSFERS``, it is also the marker."""
+Without ``Feature.UNFINISHED_RESTORES``, it is also the marker."""
 
 
 def unfinished_restore(
     digest: str, rest: Remainder, folder: Folder, record: ShownRecord
-) -> Transfer | None:
+) -> UnfinishedRun | None:
     """Returns the state of a repository's restore from the position ``digest``, unless it has
     ended."""
     if rest.can_be_written(folder):
-        return Transfer("restore", digest, "content")
+        return UnfinishedRun("restore", digest, "content")
     if _is_interim(record):
-        return Transfer("restore", digest, "settings")
+        return UnfinishedRun("restore", digest, "settings")
     return None
 
 
 def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -> None:
-    """Removes the ``transfer`` field from saved records if the cluster's level does not allow it.
+    """Removes the ``unfinished`` field from saved records if the cluster's level is too low.
     The interim rules and the description stay."""
-    marked = [record for record in saved.values() if "transfer" in record]
-    if marked and not Feature.TRANSFERS.allowed_at(source.level()):
+    marked = [record for record in saved.values() if "unfinished" in record]
+    if marked and not Feature.UNFINISHED_RESTORES.allowed_at(source.level()):
         for record in marked:
-            del record["transfer"]
+            del record["unfinished"]
 
 
 def _is_interim(record: ShownRecord) -> bool:
-    return "transfer" in record or record.get("about") == IN_PROGRESS
+    return "unfinished" in record or record.get("about") == IN_PROGRESS
 
 
 class Protections:
@@ -73,7 +73,7 @@ class Protections:
     def wrote(self, name: str) -> bool:
         """Whether the cluster's record looks as if a restore had written it."""
         record = self.record(name).copy()
-        if record.pop("transfer", None):
+        if record.pop("unfinished", None):
             record["about"] = IN_PROGRESS  # an admin may have edited it
         return bool(self._final.get(name)) and record in (self._interim(name), self._final[name])
 
@@ -92,8 +92,10 @@ class Protections:
         marked = interim | present
         if "protect" in interim:
             marked["protect"] = interim["protect"] | present.get("protect", {})
-        if Feature.TRANSFERS.allowed_at(self._source.level()):
-            marked["transfer"] = ShownTransfer(kind="restore", source=digest, phase="settings")
+        if Feature.UNFINISHED_RESTORES.allowed_at(self._source.level()):
+            marked["unfinished"] = ShownUnfinishedRun(
+                kind="restore", source=digest, phase="settings"
+            )
         self._write(name, difference(present, marked))
         self._present[name] = marked
         self._unfinished.add(name)
@@ -112,8 +114,8 @@ class Protections:
         patch = difference(self._interim(name), self._final[name])
         if present.get("about", IN_PROGRESS) != IN_PROGRESS:
             patch.pop("about", None)
-        if "transfer" in present:
-            patch["transfer"] = None
+        if "unfinished" in present:
+            patch["unfinished"] = None
         self._write(name, patch)
         self._present[name] = self._final[name]
         self._unfinished.remove(name)

@@ -26,7 +26,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
-from node.access.transfers import Transfer
+from node.access.unfinished import UnfinishedRun
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
 from node.client import trust
@@ -49,7 +49,7 @@ from node.importing.resumption import (
     check_related,
     check_resumable,
     check_same_import,
-    unfinished_transfer,
+    unfinished_run,
 )
 from node.importing.selection import Selection, select
 from node.importing.settings import set_settings, unarchived
@@ -148,7 +148,7 @@ class _Import:
         self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
-        self._earlier: Transfer | None = None
+        self._earlier: UnfinishedRun | None = None
         """What an earlier run has left unfinished."""
 
     def run(self) -> Report:
@@ -219,7 +219,7 @@ class _Import:
         """Returns the refs of a pre-existing repository.
         Raises ``CommandError`` if the import must not modify it."""
         here = refs_of(self._url, self._name)
-        self._earlier = unfinished_transfer(self._url, self._repository, here)
+        self._earlier = unfinished_run(self._url, self._repository, here)
         if self._earlier and self._earlier.kind == "restore":
             raise CommandError(
                 f"{self._name} is half restored; run gitquorum restore again, "

@@ -12,7 +12,7 @@ source as its origin (``import_source.py``), or share history with the source.
 
 from collections.abc import Iterable, Mapping
 
-from node.access.transfers import Kind, Transfer
+from node.access.unfinished import Kind, UnfinishedRun
 from node.answers.history import Entry, HistoryAnswer, Submission
 from node.client.errors import CommandError
 from node.client.repositories import path_of
@@ -26,15 +26,15 @@ from node.protocol.model.object_format import ObjectFormat
 HISTORY_PAGE = 256
 
 
-def unfinished_transfer(
+def unfinished_run(
     url: str, repository: RepositoryName, refs: Mapping[str, str]
-) -> Transfer | None:
+) -> UnfinishedRun | None:
     """Returns the restore or import that has marked the repository with these refs as
     incomplete."""
     if is_half("restore", refs):
-        return Transfer("restore", "", "content")
+        return UnfinishedRun("restore", "", "content")
     if is_half("import", refs):
-        return Transfer("import", _source_of(url, repository) or "", "content")
+        return UnfinishedRun("import", _source_of(url, repository) or "", "content")
     return None
 
 
@@ -92,7 +92,7 @@ def check_related(
 
 
 def check_same_import(
-    earlier: Transfer,
+    earlier: UnfinishedRun,
     repository: RepositoryName,
     source: str,
     local: LocalRepository,

@@ -26,10 +26,10 @@ def test_the_record_of_an_unfinished_restore_does_not_block_the_accounts(tmp_pat
             patch.setattr("node.backup.rebuild.upload_all", Mock(side_effect=KeyboardInterrupt))
             with pytest.raises(KeyboardInterrupt):
                 restore(old.url, first, Recorder())
-        assert "transfer" in old.do("GET", "/access")["records"][WEB]
+        assert "unfinished" in old.do("GET", "/access")["records"][WEB]
         backup(old.url, second, None, Recorder())
 
-    monkeypatch.setattr(Feature.TRANSFERS, "level", 1000)
+    monkeypatch.setattr(Feature.UNFINISHED_RESTORES, "level", 1000)
     with operated(tmp_path / "new") as new:
         restore(new.url, second, Recorder())
         records = new.do("GET", "/access")["records"]

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.access.records import RecordRefused, RepositoryRecord, check_level
-from node.access.transfers import Transfer
+from node.access.unfinished import UnfinishedRun
 from node.backup.source import Source
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
@@ -77,7 +77,7 @@ def test_an_interrupted_restore_keeps_the_protection_rules_and_can_be_resumed(
     with monkeypatch.context() as patch:
         patch.setattr(Source, "level", lambda _: level)
         interrupt_restore(node, node.backup, step)
-    assert ("transfer" in records(node)[WEB]) == (level == 6)
+    assert ("unfinished" in records(node)[WEB]) == (level == 6)
     assert "protected: push needs admin" in push_as_bob(node)
     restore(node.url, node.backup, Recorder())
     assert records(node)[WEB] == KEPT
@@ -108,7 +108,7 @@ def test_a_new_cluster_gets_the_accounts_after_an_admin_has_edited_the_descripti
 
 
 def test_an_unfinished_restore_is_not_recorded_below_level_6():
-    record = RepositoryRecord(transfer=Transfer("restore", "0" * 64, "settings"))
+    record = RepositoryRecord(unfinished=UnfinishedRun("restore", "0" * 64, "settings"))
     with pytest.raises(RecordRefused, match="needs cluster level 6"):
         check_level(record, 5)
 

@@ -68,7 +68,7 @@ def describe_an_interrupted_restore(s):
         require(
             shown.get("about") == "Back soon", f"the rerun has changed the description of {name}"
         )
-        require("transfer" not in shown, f"the restore of {name} is still recorded as unfinished")
+        require("unfinished" not in shown, f"the restore of {name} is still recorded as unfinished")
 
 
 def _interrupt_restore(s, about=""):

@@ -4,11 +4,11 @@ Each fact is stored by the change that makes it true, so that no interruption ca
 
     the source              in the idempotency key of the repository's creation
     the phase "content"     in temporary refs, which also make the nodes refuse clones
-    the phase "settings"    in ``RepositoryRecord.transfer``, along with the interim protection
+    the phase "settings"    in ``RepositoryRecord.unfinished``, along with the interim protection
                             rules
 
 Only a restore has the second phase, because every run of an import writes the source's settings.
-``unfinished_restore`` and ``unfinished_transfer`` return the record, whichever release has begun.
+``unfinished_restore`` and ``unfinished_run`` return the record, whichever release has begun.
 """
 
 from typing import Annotated, Literal
@@ -18,7 +18,7 @@ import msgspec
 Kind = Literal["restore", "import"]
 
 
-class Transfer(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class UnfinishedRun(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     kind: Kind
     source: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
     """The digest of the saved position or of the imported address. It is empty if it is unknown."""
