@@ -136,9 +136,8 @@ class Clients:
             error = "no answer"
         self.seconds[kind].append(time.monotonic() - began)
         if error:
-            self.errors[kind][
-                re.sub(r"http\S+|\b[0-9a-f-]{12,}\b|\d+", "#", " ".join(error.split()))[:230]
-            ] += 1
+            pattern = re.sub(r"http\S+|\b[0-9a-f-]{12,}\b|\d+", "#", " ".join(error.split()))
+            self.errors[kind][pattern[:230]] += 1
 
     def result(self) -> dict[str, Any]:
         commands = {
@@ -371,7 +370,8 @@ def main() -> int:
         for name in dict.fromkeys(options.cases or CASES):
             cases[name] = _on_cluster(CASES[name], folder / name, options.broker, library)
             _report(name, cases[name], options.json)
-            if options.baseline and isinstance(case := CASES[name], Load) and not case.fault:
+            case = CASES[name] if options.baseline else None
+            if isinstance(case, Load) and not case.fault:
                 baselines[name] = _on_baseline(case, folder / f"{name}-baseline")
                 _report("  git http-backend", baselines[name], options.json)
     failed = [

@@ -22,10 +22,8 @@ from node.command.local.authority import CA
 from tests.support.cluster.lab import machine, peak_mib, tell
 
 MIB = 1024**2
-DEFAULT_MIB, DEFAULT_SHA256 = (
-    4096,
-    "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca",
-)
+DEFAULT_MIB = 4096
+DEFAULT_SHA256 = "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca"
 """The file contains only zeros, so the hash for the default size is known."""
 STOPPED_S = 0.49
 RUNNING_S = 0.01

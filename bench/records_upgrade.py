@@ -96,7 +96,9 @@ def _expected(person: int, may: str, number: int) -> int:
     if may == "unknown" or is_disabled(person):
         return 401
     role = role_of(person, number)
-    return 200 if role == may == "write" else 403 if role or is_public(number) else 404
+    if role == may == "write":
+        return 200
+    return 403 if role or is_public(number) else 404
 
 
 async def _decisions(urls: list[str], pairs: list[Pair]) -> list[int]:

@@ -19,9 +19,8 @@ PAGE = ROOT / "docs/internals/architecture.md"
 
 def layers() -> list[list[str]]:
     """Modules from top to bottom."""
-    contracts = tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["importlinter"][
-        "contracts"
-    ]
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    contracts = project["tool"]["importlinter"]["contracts"]
     lines: list[str] = contracts[0]["layers"]
     return [re.split(r" [|:] ", line) for line in lines]
 

@@ -122,9 +122,9 @@ def pytest_scan_constants_in_turn() -> Iterator[None]:
 
 def pytest_itemcollected(item: pytest.Item) -> None:
     """Marks a test as slow if it uses real git, servers or clusters. Smoke tests are exempt."""
-    real = folder_of(item.nodeid)[0].startswith(
-        ("tests/integration", "tests/cluster")
-    ) or item.get_closest_marker("cluster")
+    folder = folder_of(item.nodeid)[0]
+    in_real_folder = folder.startswith(("tests/integration", "tests/cluster"))
+    real = in_real_folder or item.get_closest_marker("cluster")
     if real and not item.get_closest_marker("smoke"):
         item.add_marker(pytest.mark.slow)
 
@@ -157,7 +157,9 @@ def _turn(item: pytest.Item) -> int:
         return -1
     if "container" in marks:
         return 2
-    return 0 if "xdist_group" in marks else 1 if "slow" in marks else 3
+    if "xdist_group" in marks:
+        return 0
+    return 1 if "slow" in marks else 3
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)

@@ -12,8 +12,11 @@ from pathlib import Path
 from typing import Any
 
 FILE = Path(__file__).parents[1] / "node/command/observability/dashboard.json"
-COLUMNS, WIDTH, HEIGHT = 3, 8, 8
-"""The number of panels per row, and the size of each panel. Grafana's grid is 24 units wide."""
+COLUMNS = 3
+"""The number of panels per row."""
+WIDTH = 8
+"""The width of each panel. Grafana's grid is 24 units wide."""
+HEIGHT = 8
 SOURCE = {"type": "prometheus", "uid": "${source}"}
 
 
@@ -219,9 +222,8 @@ def _panel(graph: Graph) -> dict[str, Any]:
 
 
 def _query(short: str) -> str:
-    return short.replace("{C", '{job="gitquorum", cluster="$cluster"').replace(
-        "[R]", "[$__rate_interval]"
-    )
+    selected = short.replace("{C", '{job="gitquorum", cluster="$cluster"')
+    return selected.replace("[R]", "[$__rate_interval]")
 
 
 if __name__ == "__main__":

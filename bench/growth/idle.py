@@ -22,9 +22,10 @@ from tests.support.cluster.lab import Lab
 from tests.support.waiting import wait
 
 TIMEOUT_S = 1800.0
-QUIET_S, QUIET_SHARE = 6.0, 0.1
-"""A node is quiet once it has used less than ``QUIET_SHARE`` of a core for ``QUIET_S``, which
-exceeds a bookmark's delay."""
+QUIET_S = 6.0
+"""How long a node must stay quiet. This exceeds a bookmark's delay."""
+QUIET_SHARE = 0.1
+"""A quiet node uses less than this share of a core."""
 
 
 def measure(cluster: Lab, sizes: Sequence[int]) -> Iterator[Point]:

@@ -324,7 +324,8 @@ def _options() -> argparse.Namespace:
     options = parser.parse_args()
     if not options.repository.exists():
         parser.error(f"{options.repository} does not exist")
-    options.repository, options.few = options.repository.resolve(), max(options.pushes // 3, 1)
+    options.repository = options.repository.resolve()
+    options.few = max(options.pushes // 3, 1)
     if "lone" in options.only and not compiler():
         parser.error("the part lone needs a C compiler")
     for checkout in options.before:

@@ -15,14 +15,16 @@ from dataclasses import dataclass, field
 
 import psutil
 
-IDLE_S, IDLE_SAMPLES = 2.0, 8
-"""The idle load is the lowest sample.
-They take this long because a node's heartbeats slow down only after 10 s."""
+IDLE_S = 2.0
+IDLE_SAMPLES = 8
+"""The idle load is the lowest of this many samples of ``IDLE_S`` each. They take this long
+because a node's heartbeats slow down only after 10 s."""
 QUIET_S = 0.03
 """The pause after each measurement, because voters are still busy with a push when its client gets
 the response."""
-SETTLE_S, SETTLE_S_MAX = 1.2, 300.0
+SETTLE_S = 1.2
 """A node syncs to disk a second after a push."""
+SETTLE_S_MAX = 300.0
 SETTLED_CORES = 0.25
 
 

@@ -58,7 +58,8 @@ def of_backend(backend: Backend, *, password: bool) -> Server:
             else url
         )
 
-    url, bare = create(name), backend.root / f"{name}.git"
+    url = create(name)
+    bare = backend.root / f"{name}.git"
     return Server(
         cycle([url]),
         cycle([url]),

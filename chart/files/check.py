@@ -29,7 +29,10 @@ def main(urls: list[str]) -> int:
     give_up_at = time.monotonic() + PATIENCE_S
     failed = False
     for url in urls:
-        while (problem := problem_at(url)) and time.monotonic() < give_up_at:
+        while True:
+            problem = problem_at(url)
+            if not problem or time.monotonic() >= give_up_at:
+                break
             time.sleep(PAUSE_S)
         sys.stdout.write(f"{url}: {problem or 'ready for pushes'}\n")
         failed = failed or bool(problem)

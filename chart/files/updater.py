@@ -68,7 +68,8 @@ class Updater:
             return "waiting for Kubernetes to notice the change"
         pods = self._pods(spec["replicas"], status["updateRevision"])
         if pods != self._seen:
-            self._seen, self._changed_at = pods, time.monotonic()
+            self._seen = pods
+            self._changed_at = time.monotonic()
         if all(pod.ready and not pod.outdated for pod in pods):
             DONE.touch()
             return "every pod is up to date"

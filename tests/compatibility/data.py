@@ -323,14 +323,12 @@ def _push_while_home_is_down(cluster, work, branch):
     work.git("checkout", "--detach", "main~")
     commit = work.commit("pushed to the outpost")
     url = cluster.remote(FAR_NODE, "alice/far")
-    pushed = wait(
-        lambda: (
-            not (ran := work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)).code and ran
-        ),
-        60,
-        "a push",
-        1,
-    )
+
+    def try_push():
+        ran = work.git("push", url, f"HEAD:refs/heads/{branch}", ok=False)
+        return not ran.code and ran
+
+    pushed = wait(try_push, 60, "a push", 1)
     assert "taken by the outpost eu" in pushed.err
     cluster.cli("down")
     return commit

@@ -94,7 +94,8 @@ class Installation(Cluster):
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}
         if isinstance(body, dict):
-            sent["Content-Type"], body = "application/json", json.dumps(body)
+            sent["Content-Type"] = "application/json"
+            body = json.dumps(body)
         with closing(
             HTTPConnection("127.0.0.1", self.base_port + node - 1, timeout=TIMEOUT_S)
         ) as connection:
@@ -141,9 +142,8 @@ class Installation(Cluster):
         page = self.read(node, "/access?limit=1000")
         found = page["records"]
         while page["next"]:
-            found |= (page := self.read(node, f"/access?limit=1000&cursor={page['next']}"))[
-                "records"
-            ]
+            page = self.read(node, f"/access?limit=1000&cursor={page['next']}")
+            found |= page["records"]
         return found
 
     def remote(self, node, name, token=None):

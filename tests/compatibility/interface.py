@@ -112,10 +112,11 @@ def observed(cluster, release, calls):
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
         values = _prepare(cluster)
         if "hook_secret" in cluster.expected:
+            chosen = ["chosen"] if "chosen_secret" in cluster.expected else []
             for hook in (
                 "events",
                 *cluster.expected.get("hook_formats", ()),
-                *["chosen"] * ("chosen_secret" in cluster.expected),
+                *chosen,
             ):
                 receiver.announcement(deliveries, hook, values["COMMIT"])
         if "setting metrics_port" in known:

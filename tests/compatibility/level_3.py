@@ -13,9 +13,10 @@ from tests.support.waiting import wait
 
 CHAIN_WRITES = 36
 """A chain of 32 writes is compacted, so this many leave both a compacted commit and later ones."""
-IDLE_GROUPS, GROUPS_PER_EDIT = 5000, 500
+IDLE_GROUPS = 5000
 """With this many more records in ``gitquorum/access``, the nodes keep the list of repositories on
 disk."""
+GROUPS_PER_EDIT = 500
 HOOK_SECRET = "a chosen sécret"
 
 
@@ -191,10 +192,11 @@ def _small(cluster, name, object_format):
     """Creates a repository with one status and one release, under a former name."""
     former = f"{name}-former"
     cluster.cli("repo", "create", former, "--object-format", object_format)
+    folder = name.partition("/")[2]
     git(
         "init",
         f"--object-format={object_format}",
-        folder := name.partition("/")[2],
+        folder,
         cwd=cluster.folder,
     )
     work = Work(cluster.folder / folder)

@@ -77,7 +77,8 @@ def difference(*values):
 def _pages(cluster, node, path):
     found = []
     for number in count(1):
-        found += (page := cluster.read(node, f"{path}?per_page={PAGE}&page={number}"))
+        page = cluster.read(node, f"{path}?per_page={PAGE}&page={number}")
+        found += page
         if len(page) < PAGE:
             break
     return found

@@ -31,13 +31,20 @@ class Publisher:
         self.name = name
         self.turn = threading.Lock()
         """Held during a write. Holding it pauses the client."""
-        self.statuses, self.releases, self.assets = {}, {}, {}
-        """The statuses by commit and description, the releases by tag, and the assets by tag and
-        ID."""
+        self.statuses = {}
+        """The statuses by commit and description."""
+        self.releases = {}
+        """The releases by tag."""
+        self.assets = {}
+        """The assets by tag and ID."""
         self.unknown = set()
         """The descriptions and tags whose last write has an unknown outcome."""
-        self.outcomes, self.nodes, self.steps = Counter(), Counter(), Counter()
-        """The writes by outcome, and the acknowledged ones by node and by step."""
+        self.outcomes = Counter()
+        """The writes by outcome."""
+        self.nodes = Counter()
+        """The acknowledged writes by node."""
+        self.steps = Counter()
+        """The acknowledged writes by step."""
         self._node = 0
         self._number = 0
         self._commit = ""
@@ -47,10 +54,8 @@ class Publisher:
         New data refers to ``commit``."""
         with self.turn, suppress(NotAcknowledged):
             self._number += 1
-            self._node, step = (
-                min(nodes, key=lambda node: (node <= self._node, node)),
-                _CYCLE[self._number % len(_CYCLE)],
-            )
+            self._node = min(nodes, key=lambda node: (node <= self._node, node))
+            step = _CYCLE[self._number % len(_CYCLE)]
             self._commit = commit if step == "edit_release" or not self._commit else self._commit
             if getattr(self, step)(f"{step}-{self._number}"):
                 self.steps[step] += 1
@@ -72,7 +77,8 @@ class Publisher:
             "body": f"Größe {tag}",
             "draft": random.random() < 0.5,
         }
-        self.releases[tag], self.assets[tag] = self._request(tag, "POST", "/releases", asked), {}
+        self.releases[tag] = self._request(tag, "POST", "/releases", asked)
+        self.assets[tag] = {}
         return tag
 
     def add_asset(self, word):
@@ -104,10 +110,11 @@ class Publisher:
     def delete_asset(self, word):
         tag = self._choose(tag for tag, assets in self.assets.items() if assets)
         if tag:
+            asset = random.choice(list(self.assets[tag]))
             self._request(
                 tag,
                 "DELETE",
-                f"/releases/assets/{(asset := random.choice(list(self.assets[tag])))}",
+                f"/releases/assets/{asset}",
             )
             del self.assets[tag][asset]
         return tag
@@ -167,9 +174,12 @@ def _check_statuses(publisher, node, found):
         ]
         _check_equal(list(told.values()), known, f"node-{node} has other statuses of {commit}")
         states = set({each["context"]: each["state"] for each in reversed(statuses)}.values())
-        combined = (
-            "failure" if "failure" in states else "success" if states == {"success"} else "pending"
-        )
+        if "failure" in states:
+            combined = "failure"
+        elif states == {"success"}:
+            combined = "success"
+        else:
+            combined = "pending"
         assert found["combined"][commit]["state"] == combined, (node, commit)
 
 

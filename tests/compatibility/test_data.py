@@ -295,12 +295,8 @@ def push(cluster):
     commit = work.commit()
     work.git("push")
     for node in cluster.nodes:
-        assert (
-            refs_of(work.git("ls-remote", cluster.remote(node, "alice/project")).out)[
-                "refs/heads/main"
-            ]
-            == commit
-        )
+        listed = work.git("ls-remote", cluster.remote(node, "alice/project"))
+        assert refs_of(listed.out)["refs/heads/main"] == commit
     return commit
 
 

@@ -120,9 +120,8 @@ class Containers:
             self._engine.rabbitmq_image, username="node-1", password=password, vhost="gitquorum"
         )
         made.ports["5672"] = ("127.0.0.1", None)  # type: ignore[assignment]
-        made.with_name(f"{self._engine.token}-rabbitmq").with_network(network).with_network_aliases(
-            "rabbitmq"
-        )
+        full_name = f"{self._engine.token}-rabbitmq"
+        made.with_name(full_name).with_network(network).with_network_aliases("rabbitmq")
         made.with_volume_mapping(
             str(secrets / "broker" / "definitions.json"), "/etc/rabbitmq/gitquorum.json"
         )
@@ -135,9 +134,8 @@ class Containers:
         name = f"node-{node}"
         made = DockerContainer(self._engine.image)
         made.ports["3001"] = ("127.0.0.1", None)  # type: ignore[assignment]
-        made.with_name(f"{self._engine.token}-{name}").with_network(network).with_network_aliases(
-            name
-        )
+        full_name = f"{self._engine.token}-{name}"
+        made.with_name(full_name).with_network(network).with_network_aliases(name)
         made.with_volume_mapping(str(secrets / name), "/etc/gitquorum").with_tmpfs_mount("/tmp")
         user = settings(self._folder)["GITQUORUM_UID"]
         return made.with_kwargs(hostname=name, user=f"{user}:0", read_only=True, cap_drop=["ALL"])

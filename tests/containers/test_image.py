@@ -32,9 +32,8 @@ def test_the_image_declares_its_user_signal_health_check_volume_and_ports(image:
     assert config["Healthcheck"]["Test"] == ["CMD", "gitquorum-healthcheck"]
     assert list(config["Volumes"]) == ["/data"]
     assert list(config["ExposedPorts"]) == ["3001/tcp", "3021/tcp"]
-    assert docker("run", "--rm", "--network", "none", image, "--version").out.startswith(
-        "gitquorum "
-    )
+    ran = docker("run", "--rm", "--network", "none", image, "--version")
+    assert ran.out.startswith("gitquorum ")
 
 
 def test_a_node_can_write_only_to_its_data_folder(image: str) -> None:

@@ -55,10 +55,12 @@ async def crawl(url, repository, token="", pages_max=500):
             )
             async with form as answer:
                 assert answer.status == 303, f"the sign-in was answered with {answer.status}"
-        while len(report.statuses) < pages_max and (
-            kinds := [kind for kind in queues if queues[kind]]
-        ):
-            turns[kind := min(kinds, key=turns.__getitem__)] += 1
+        while len(report.statuses) < pages_max:
+            kinds = [kind for kind in queues if queues[kind]]
+            if not kinds:
+                break
+            kind = min(kinds, key=turns.__getitem__)
+            turns[kind] += 1
             page = queues[kind].popleft()
             if kind.startswith("archive") and turns[kind] > ARCHIVES_MAX:
                 continue
@@ -97,7 +99,10 @@ async def _get(session, page):
         URL(page, encoded=True), allow_redirects=False, timeout=aiohttp.ClientTimeout(60)
     ) as answer:
         body = bytearray()
-        while len(body) < BODY_BYTES_MAX and (piece := await answer.content.readany()):
+        while len(body) < BODY_BYTES_MAX:
+            piece = await answer.content.readany()
+            if not piece:
+                break
             body += piece
         html = body.decode() if answer.content_type == "text/html" else ""
         links = [*map(unescape, _LINK.findall(html)), *answer.headers.getall("location", ())]

@@ -85,9 +85,8 @@ class Client:
         self.tip = scene.git("rev-parse", "HEAD", cwd=self.path).out.strip()
         if self._try("push", self.branch):
             self.acknowledged.append(self.tip)
-            if large and self._try(
-                "clone", "--bare", "--single-branch", "-b", self.branch, clone := f"{self.path}.git"
-            ):
+            clone = f"{self.path}.git"
+            if large and self._try("clone", "--bare", "--single-branch", "-b", self.branch, clone):
                 assert scene.git("rev-parse", "HEAD", cwd=clone).out.strip() == self.tip, (
                     "a clone lacks an acknowledged push"
                 )
@@ -236,7 +235,8 @@ class Scene:
         self.serving = self.home.load().nodes
 
     def upgrade(self):
-        self.python, lab = NEW, Lab(self.home, self.home.load())
+        self.python = NEW
+        lab = Lab(self.home, self.home.load())
         for number, node in enumerate(self.founders, 1):
             with self.out_of_rotation(node):
                 processes.stop([node], PATIENCE_S)
@@ -308,13 +308,14 @@ class Scene:
         found = set()
         header = f"http.extraHeader=Authorization: {authorization(node.url)['Authorization']}"
         for name in self.repositories:
+            mirror = self.folder / "mirror.git"
             self.git(
                 "clone",
                 "--mirror",
                 "-c",
                 header,
                 f"{node.url}/{name}.git",
-                mirror := self.folder / "mirror.git",
+                mirror,
             )
             self.git("fsck", "--strict", cwd=mirror)
             refs = refs_of(self.git("show-ref", cwd=mirror, ok=False).out)

@@ -194,7 +194,8 @@ class Tally:
         got = browser.get(node, path)
         if asked := re.match(rf"/-/push/(.+)\?repo={OWN}&", path):
             got = got.without(asked[1])
-        self.answers, self.size_bytes = self.answers + 1, self.size_bytes + len(got.body)
+        self.answers += 1
+        self.size_bytes += len(got.body)
         found = addresses.find("GET", unquote(path.partition("?")[0]))
         if found:
             self.asked.add(found[0])

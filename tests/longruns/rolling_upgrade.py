@@ -487,8 +487,10 @@ def main():
     )
     options = parser.parse_args()
     release = Path(options.release).resolve()
-    if not release.is_dir() and (reason := checkout.why_unavailable(options.release)):
-        parser.error(reason)
+    if not release.is_dir():
+        reason = checkout.why_unavailable(options.release)
+        if reason:
+            parser.error(reason)
     folder = Path(tempfile.mkdtemp(prefix="gitquorum-upgrade-"))
     sys.stderr.write(f"data, kept if the run fails: {folder}\n")
     release = release if release.is_dir() else checkout.extract(options.release, folder / "release")

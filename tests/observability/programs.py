@@ -68,9 +68,8 @@ class Prometheus:
         self.url = url
 
     def query(self, expression: str) -> list[tuple[dict[str, str], float]]:
-        found = json.loads(fetch(f"{self.url}/api/v1/query?{urlencode({'query': expression})}"))[
-            "data"
-        ]["result"]
+        answer = fetch(f"{self.url}/api/v1/query?{urlencode({'query': expression})}")
+        found = json.loads(answer)["data"]["result"]
         return [(each["metric"], float(each["value"][1])) for each in found]
 
     def rules(self) -> list[dict[str, Any]]:

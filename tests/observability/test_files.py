@@ -85,9 +85,8 @@ def test_prometheus_and_alertmanager_accept_the_generated_compose_configuration(
 
 
 def test_prometheus_scrapes_every_node_and_broker_in_the_compose_file(written: Path) -> None:
-    jobs = yaml.safe_load((written / "observability/prometheus/prometheus.yml").read_text())[
-        "scrape_configs"
-    ]
+    config = yaml.safe_load((written / "observability/prometheus/prometheus.yml").read_text())
+    jobs = config["scrape_configs"]
     targets = {
         target for job in jobs for each in job["static_configs"] for target in each["targets"]
     }
@@ -145,6 +144,5 @@ def test_the_wheel_contains_every_file(tmp_path: Path) -> None:
         ROOT,
     )
     with zipfile.ZipFile(next(tmp_path.glob("*.whl"))) as wheel:
-        assert {str(path.relative_to(ROOT)) for path in SHIPPED.glob("*.*")} <= set(
-            wheel.namelist()
-        )
+        shipped = {str(path.relative_to(ROOT)) for path in SHIPPED.glob("*.*")}
+        assert shipped <= set(wheel.namelist())

@@ -96,13 +96,12 @@ class AlertRun:
                 self._cluster.url(node), self._name, [(ZERO, tip, f"refs/heads/{branch}")], pack
             )
             (said,) = report.refs.values()
-            self.pushes[
-                "ok"
-                if said == "ok"
-                else "no hook"
-                if "pre-receive" in report.unpack + said
-                else "other"
-            ] += 1
+            if said == "ok":
+                self.pushes["ok"] += 1
+            elif "pre-receive" in report.unpack + said:
+                self.pushes["no hook"] += 1
+            else:
+                self.pushes["other"] += 1
 
     def _hear(
         self, alert: str, caused_at: float, meanwhile: Callable[[], None] = lambda: None

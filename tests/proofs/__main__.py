@@ -29,13 +29,12 @@ def main():
     results = Results(ROOT / ".proofs" / __version__)
     if options.list:
         for proof in PROOFS.values():
-            state = (
-                "passed"
-                if results.has_passed(proof)
-                else "FAILED"
-                if results.run_of(proof)
-                else "not run"
-            )
+            if results.has_passed(proof):
+                state = "passed"
+            elif results.run_of(proof):
+                state = "FAILED"
+            else:
+                state = "not run"
             sys.stdout.write(f"{proof.name:15} {state:8} {proof.minutes:4g} min  {proof.claim}\n")
         return 0
     for proof in PROOFS.values() if options.restart else ():

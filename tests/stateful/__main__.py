@@ -153,7 +153,8 @@ def _turns(reports, options):
 
 
 def _explore(report, options):
-    report.scenarios, began_at = report.scenarios + 1, time.perf_counter()
+    report.scenarios += 1
+    began_at = time.perf_counter()
     explore(f"{options.seed} {report.scenarios}", report, shrink=options.shrink)
     gc.collect()
     report.spent_s += time.perf_counter() - began_at

@@ -104,13 +104,14 @@ def explore(seed, report, *, shrink=False):
         first = first * RETRIES
         length = len(first)
     weights = {
-        name: each.weight + BONUS * (name in overdue)
+        name: each.weight + (BONUS if name in overdue else 0)
         for name, each in sorted(subject.rules.items())
     }
+    shrinking = [hypothesis.Phase.shrink] if shrink else []
     settings = hypothesis.settings(
         max_examples=2,
         stateful_step_count=length,
-        phases=[hypothesis.Phase.generate, *[hypothesis.Phase.shrink] * shrink],
+        phases=[hypothesis.Phase.generate, *shrinking],
         database=None,
         deadline=None,
         derandomize=False,

@@ -71,7 +71,8 @@ class Crowd:
         self._sim = sim = Simulator(self.nodes, self.uneven, history=[creation(voters)])
         sim.delegations = self.delegations
         self._waiting: dict[TxnId, tuple[int, int, float]] = {}
-        self._judge, sim.invariants.answered = sim.invariants.answered, self._answered  # type: ignore[method-assign, assignment]
+        self._judge = sim.invariants.answered  # type: ignore[method-assign, assignment]
+        sim.invariants.answered = self._answered  # type: ignore[method-assign, assignment]
         for node in sim.nodes.values():
             node.feed(Delayed(4 * self.hop_s))
         for client in range(self.clients):

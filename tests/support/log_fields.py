@@ -39,5 +39,6 @@ def flaws(log: Path) -> Iterator[str]:
                 for each in (value if isinstance(value, list) else [value])
                 if each is not None
             }
-            if found - {wanted := TYPES.get(name, "text")}:
+            wanted = TYPES.get(name, "text")
+            if found - {wanted}:
                 yield f"{name} is no {wanted} (tests/support/log_fields.py): {text}"

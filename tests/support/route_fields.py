@@ -36,7 +36,9 @@ def _building_on_first_use(route_class: type) -> AbstractContextManager[object]:
     lock = threading.RLock()
 
     def defer(route: Any, path: str, endpoint: Callable[..., Any], **options: Any) -> None:
-        route.path, route.name = path, ""  # ``include_router`` reads only these
+        # ``include_router`` reads only these attributes.
+        route.path = path
+        route.name = ""
         route.deferred = partial(build, route, path, endpoint, **options)
 
     def build_and_get(route: Any, name: str) -> Any:

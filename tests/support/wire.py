@@ -131,7 +131,10 @@ def push_request(name: str, body: bytes, announced: int | None = None) -> bytes:
 def packets(data: bytes) -> list[bytes]:
     """Parses pkt-lines up to the first flush packet or the end."""
     found = []
-    while data and (size := int(data[:4], 16)):
+    while data:
+        size = int(data[:4], 16)
+        if not size:
+            break
         assert 4 <= size <= len(data), data[:80]
         found.append(data[4:size])
         data = data[size:]

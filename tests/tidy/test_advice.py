@@ -108,9 +108,8 @@ def test_messages_name_only_commands_and_options_that_exist():
                 command = load(command, words.pop(0))
             if hasattr(command, "list_commands"):
                 is_open = command is root and words and words[0] in PROSE
-                wrong += [(file, call)] * bool(
-                    words and re.fullmatch("[a-z][a-z-]+", words[0]) and not is_open
-                )
+                if words and re.fullmatch("[a-z][a-z-]+", words[0]) and not is_open:
+                    wrong.append((file, call))
                 continue
             options = {
                 "--help",

@@ -27,8 +27,10 @@ def rows(part: str) -> Iterator[tuple[list[str], str]]:
     table = PAGES.partition(f"<!-- {part}:")[2].partition(f"<!-- end of {part} -->")[0]
     for line in table.splitlines():
         cells = line.split("|")
-        if len(cells) > 3 and (names := re.findall(r"`([^`]+)`", cells[1])):
-            yield names, cells[2].strip()
+        if len(cells) > 3:
+            names = re.findall(r"`([^`]+)`", cells[1])
+            if names:
+                yield names, cells[2].strip()
 
 
 def emitted() -> Iterator[tuple[str, str]]:

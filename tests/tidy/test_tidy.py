@@ -76,11 +76,8 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
 
 def test_no_other_package_uses_our_top_level_names() -> None:
     """``node`` and ``api`` are common names, so no other installed package may use them."""
-    wanted = set(
-        tomllib.loads((ROOT / "pyproject.toml").read_text())["tool"]["hatch"]["build"]["targets"][
-            "wheel"
-        ]["packages"]
-    )
+    project = tomllib.loads((ROOT / "pyproject.toml").read_text())
+    wanted = set(project["tool"]["hatch"]["build"]["targets"]["wheel"]["packages"])
     site = next(Path(path) for path in sys.path if path.endswith("site-packages"))
     strangers = {
         path.name

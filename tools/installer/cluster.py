@@ -150,7 +150,8 @@ def await_current(
     targets: dict[str, int] = {}
     while True:
         try:
-            ready_s, status = time.monotonic() - ready_at, read()
+            ready_s = time.monotonic() - ready_at
+            status = read()
             ready_at = min(ready_at, time.monotonic()) if status.is_ready(me) else math.inf
             reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(
                 status, me, ready_s > unreported_s

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any
 
-FAILED, UNAVAILABLE = 1, 4
-"""The exit codes have the same meaning as those of ``gitquorum``."""
+# The exit codes have the same meaning as those of ``gitquorum``.
+FAILED = 1
+UNAVAILABLE = 4
 ERROR_LINES_MAX = 15
 
 

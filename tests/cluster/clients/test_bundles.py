@@ -117,7 +117,8 @@ class BundledCluster:
     def clone(self, name, into, who=""):
         remote = self.remote(name, "")
         options = []
-        if not ASKS_FOR_BUNDLES and (file := self.listed(name, who)):
+        file = None if ASKS_FOR_BUNDLES else self.listed(name, who)
+        if file:
             options = [f"--bundle-uri={remote}/bundles/{file}"]
         helper = f"!echo username=x; echo password={self.tokens[who]}; :" if who else ""
         command = [
@@ -177,9 +178,8 @@ def site(tmp_path_factory):
         config = config.replace("443 ssl", f"127.0.0.1:{port}").replace(
             "/var/cache/nginx-bundles", f"{folder}/cache"
         )
-        (folder / "nginx.conf").write_text(
-            NGINX.format(user="user root;" * (os.geteuid() == 0), documented=config)
-        )
+        user = "user root;" if os.geteuid() == 0 else ""
+        (folder / "nginx.conf").write_text(NGINX.format(user=user, documented=config))
         with _running(folder, "nginx", "-p", str(folder), "-c", "nginx.conf", "-e", "stderr"):
             wait(lambda: connects("127.0.0.1", port), 30, "nginx listens")
             yield BundledCluster(cluster, folder, port)
@@ -236,9 +236,8 @@ def test_every_node_serves_an_identical_bundle(site):
     file = site.bundle("same")
     whole = site.get("same", file).data
     etag = etag_of(file)
-    assert subprocess.check_output(["sha256sum"], input=whole).split()[0].decode() == etag.strip(
-        '"'
-    )
+    checksum = subprocess.check_output(["sha256sum"], input=whole).split()[0].decode()
+    assert checksum == etag.strip('"')
     for url in (node.url for node in site.cluster.nodes):
         assert site.listed("same", url=url) == file
         answer = site.get("same", file, url=url)

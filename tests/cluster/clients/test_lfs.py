@@ -59,9 +59,8 @@ def test_a_push_that_lacks_a_large_file_is_refused_by_default(direct: Cluster, w
     track(work, three=b"3" * 5000)
     work.git("push", url, "main")
     track(work, four=b"4" * 5000)
-    next(work.path.glob(f".git/lfs/objects/*/*/{file_of(b'4' * 5000).sha256}")).write_bytes(
-        b"5" * 5000
-    )
+    stored = next(work.path.glob(f".git/lfs/objects/*/*/{file_of(b'4' * 5000).sha256}"))
+    stored.write_bytes(b"5" * 5000)
     assert (
         "does not match its SHA-256"
         in work.git("-c", "lfs.transfer.maxretries=1", "lfs", "push", url, "main", ok=False).err

@@ -77,10 +77,8 @@ class Releases:
         answer = urllib3.request(
             "POST", url, fields={"attachment": (file, content)}, headers=headers, timeout=60
         )
-        self._assets[tag, file], self.checksums[tag, file] = (
-            answer.json()["id"],
-            sha256(content).hexdigest(),
-        )
+        self._assets[tag, file] = answer.json()["id"]
+        self.checksums[tag, file] = sha256(content).hexdigest()
 
     def described(self) -> dict[str, tuple[object, ...]]:
         return {tag: described(call(self._server, "GET", self._at(tag))) for tag in self._releases}
@@ -124,7 +122,8 @@ def with_token(url: str, token: str) -> str:
 
 
 def add_large_file(work: Work, name: str) -> bytes:
-    (work.path / name).write_bytes(content := os.urandom(50_000))
+    content = os.urandom(50_000)
+    (work.path / name).write_bytes(content)
     work.git("add", ".")
     work.git("commit", "-q", "-m", name)
     return content
@@ -258,10 +257,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
             assert git("ls-remote", cluster.url(2, name), cwd=tmp_path, ok=False).code == (
                 128 if name in private else 0
             )
-            url, clone = (
-                with_token(cluster.url(2, name), token),
-                Work(tmp_path / f"{work.path.name}-clone"),
-            )
+            url = with_token(cluster.url(2, name), token)
+            clone = Work(tmp_path / f"{work.path.name}-clone")
             there = {
                 ref: oid for ref, oid in work.refs().items() if not ref.startswith("refs/remotes/")
             }
@@ -272,9 +269,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
             clone.git("checkout", "-q", "topic", **FILTER)
             clone.git("fsck", "--strict")
             clone.git("lfs", "fsck", **FILTER)
-            assert {path.name: path.read_bytes() for path in clone.path.glob("*.psd")} == files[
-                name
-            ]
+            cloned = {path.name: path.read_bytes() for path in clone.path.glob("*.psd")}
+            assert cloned == files[name]
 
             assert record["topics"] == ["kept", "new"]
             api = f"{cluster.url(3)}/api/v3/repos/{name}/releases"
@@ -290,7 +286,8 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
                 key: sha256(download(url, token)).hexdigest() for key, url in urls.items()
             } == releases[name].checksums
 
-            wiki, pages = cluster.url(2, f"{name}.wiki"), tmp_path / f"{work.path.name}-wiki"
+            wiki = cluster.url(2, f"{name}.wiki")
+            pages = tmp_path / f"{work.path.name}-wiki"
             assert git("ls-remote", wiki, cwd=tmp_path, ok=False).code == (
                 128 if name in private else 0
             )

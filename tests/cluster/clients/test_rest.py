@@ -353,12 +353,8 @@ def test_without_a_majority_only_local_reads_are_served(cluster: Cluster, work: 
     )
     assert work.git("ls-remote", cluster.url(1, name), ok=False).code != 0
 
-    replicas = {
-        each["node_id"]: each
-        for each in get(cluster, 1, f"{path}/replicas", X_Gitquorum_Consistency="local").json[
-            "replicas"
-        ]
-    }
+    response = get(cluster, 1, f"{path}/replicas", X_Gitquorum_Consistency="local")
+    replicas = {each["node_id"]: each for each in response.json["replicas"]}
     assert [replicas[f"node-{node}"]["state"] for node in NODES] == [
         "current",
         "offline",

@@ -12,9 +12,8 @@ from node.client.rest import request
 from tests.support.cluster.harness import git
 from tests.support.cluster.lab import lab
 
-PROGRAM = shutil.which(
-    "semantic-release", path=f"{sys.prefix}/semantic-release/bin"
-) or shutil.which("semantic-release")
+OWN_FOLDER = f"{sys.prefix}/semantic-release/bin"
+PROGRAM = shutil.which("semantic-release", path=OWN_FOLDER) or shutil.which("semantic-release")
 
 pytestmark = [
     pytest.mark.long,
@@ -39,12 +38,8 @@ def test_python_semantic_release_can_publish_a_release(tmp_path):
         token = request(
             url, "POST", "/tokens", body={"for": "ada", "name": "ci", "may": "write"}
         ).body["token"]
-        voters = {
-            each["node_id"]
-            for each in request(url, "GET", f"/repos/{cluster.create('ada/app')}/replicas").body[
-                "replicas"
-            ]
-        }
+        response = request(url, "GET", f"/repos/{cluster.create('ada/app')}/replicas")
+        voters = {each["node_id"] for each in response.body["replicas"]}
         (url,) = (node.url for node in cluster.nodes if node.id not in voters)
         remote = f"{url}/ada/app.git"
         work = tmp_path / "app"

@@ -61,9 +61,8 @@ def test_rerunning_an_interrupted_up_command_adds_the_missing_nodes(tmp_path, wa
     with ExitStack() as stack, acting_with(CredentialStore(home)):
         stack.callback(down, home, Recorder())
         for _ in killed_at_each_step(run, prepare=prepare, files=False):
-            if (home.folder / "node-2" / "log").exists() and processes.running(
-                home.load().node("2")
-            ):
+            log_file = home.folder / "node-2" / "log"
+            if log_file.exists() and processes.running(home.load().node("2")):
                 wait_ready((home.load().node("2"),), 30, "/livez")
             run()
             assert [each["state"] for each in nodes.survey(home.load().nodes[0].url)["nodes"]] == [

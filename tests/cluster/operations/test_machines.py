@@ -135,20 +135,22 @@ def test_a_first_node_restored_from_an_old_copy_is_fenced_under_strict_mutual_tl
         gitquorum("node", "join", invitation, "--folder", str(second))
         machines.folders.append(second)
         machines.start(1)
-        wait(
-            lambda: (nodes := load_nodes(second / "data")) and "node-2" in nodes.having("active"),
-            60,
-            "node-2 is active",
-        )
+
+        def is_active():
+            nodes = load_nodes(second / "data")
+            return nodes and "node-2" in nodes.having("active")
+
+        wait(is_active, 60, "node-2 is active")
         assert DiskFolder.of_key(second / "key.pem").read()[0].vouchers
 
         machines.stop(0)
         shutil.rmtree(founder)
         shutil.copytree(tmp_path / "snapshot", founder)
         machines.start(0)
-        wait(
-            lambda: (nodes := load_nodes(founder / "data")) and nodes.grown,
-            60,
-            "the founder knows the second node",
-        )
+
+        def has_grown():
+            nodes = load_nodes(founder / "data")
+            return nodes and nodes.grown
+
+        wait(has_grown, 60, "the founder knows the second node")
         assert gitquorum("status")["nodes"][0]["health"]["standing_reason"] == FORGOTTEN

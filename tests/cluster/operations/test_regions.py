@@ -78,7 +78,8 @@ def test_a_partitioned_read_replica_serves_clones_large_files_and_web_pages(regi
         )
     with regions.cut():
         for node in regions.far:  # a node without a replica forwards requests to the read replica
-            url, into = f"{node.url}/{name}.git", tmp_path / node.id
+            url = f"{node.url}/{name}.git"
+            into = tmp_path / node.id
             git(
                 *header_options(regions.headers | LOCAL),
                 "clone",

@@ -155,7 +155,8 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("repo", "mirror", saved["repo_id"], "saved.git").code == 0
     assert LocalRepository(first.home / "saved.git").refs() == {"refs/heads/main": commit}
     assert first.run("repo", "rescue", "--json").json["rescued"] == []
-    (rescued.path / SAVED).rename(aside := first.home / SAVED)
+    aside = first.home / SAVED
+    (rescued.path / SAVED).rename(aside)
     assert first.run("group", "add", "rescued").code == 0
     assert first.run("repo", "rescue", "--yes").code == 2, (
         "the group's members could read the pushes"
@@ -266,9 +267,10 @@ def behind_tls(broker, folder):
                 context.wrap_socket(self.request, server_side=True) as outer,
                 socket.create_connection((broker.host, broker.amqp_port)) as inner,
             ):
-                while (ready := select.select([outer, inner], [], [], 20)[0]) and (
-                    data := ready[0].recv(65_536)
-                ):
+                while ready := select.select([outer, inner], [], [], 20)[0]:
+                    data = ready[0].recv(65_536)
+                    if not data:
+                        break
                     (inner if ready[0] is outer else outer).sendall(data)
 
     with ThreadingTCPServer(("127.0.0.1", 0), Relay) as server:

@@ -63,9 +63,8 @@ def test_a_sweep_erases_a_pushed_password_from_every_file(tmp_path: Path, work: 
         assert "--yes" in cluster.cli("repo", "sweep", name, "--now", ok=False).err
         cluster.cli("repo", "sweep", name)
         assert page_of(cluster, name, bad) == 200, "it is not 14 days old"
-        assert cluster.cli("repo", "sweep", name, "--now", "--yes").out.startswith(
-            f"swept {name}: "
-        )
+        swept = cluster.cli("repo", "sweep", name, "--now", "--yes")
+        assert swept.out.startswith(f"swept {name}: ")
         # Staged packs are kept for 60 s.
         wait(lambda: not holders(cluster, password), 150, "no file has the password", 3.0)
         assert page_of(cluster, name, bad) == 404

@@ -44,7 +44,10 @@ def test_tx_show_identifies_a_slow_disk_a_slow_link_and_a_full_disk(work: Work) 
         for block, (trouble, _) in zip(blocks, TROUBLES.values(), strict=True):
             with trouble(cluster):
                 failures = []
-                while len(failures) < TRIES and (failure := typed(shell, block)):
+                while len(failures) < TRIES:
+                    failure = typed(shell, block)
+                    if not failure:
+                        break
                     failures.append(failure)
                 assert len(failures) < TRIES, failures[-1]
 

@@ -452,9 +452,10 @@ async def test_deleting_the_inspect_queue_does_not_affect_other_nodes(broker: Br
     async with amqp_cluster(broker) as cluster:
         two = await cluster.start(TWO)
         three = await cluster.start(THREE)
-        assert await asyncio.to_thread(
+        answer = await asyncio.to_thread(
             refusal, broker, ONE, lambda c: c.queue_delete(INSPECT_QUEUE)
-        ) == (0, "")
+        )
+        assert answer == (0, "")
         assert isinstance(await two.ask(THREE, claim("node.2")), Refused)
         assert three.transport.up
         before = consumer(two).reconnects

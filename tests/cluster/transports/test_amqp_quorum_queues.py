@@ -119,10 +119,10 @@ async def test_repeatedly_requeued_request_is_eventually_dead_lettered(
             channel.confirm_delivery()
             channel.basic_publish("", inbox(TWO), b"poison")
             times = 0
-            while (
-                times <= 2 * DELIVERIES_MAX
-                and (tag := take(channel, expected=times <= DELIVERIES_MAX)) is not None
-            ):
+            while times <= 2 * DELIVERIES_MAX:
+                tag = take(channel, expected=times <= DELIVERIES_MAX)
+                if tag is None:
+                    break
                 channel.basic_reject(tag, requeue=True)
                 times += 1
         return times

@@ -121,17 +121,15 @@ async def test_unanswered_messages_do_not_block_heartbeats(
         await asyncio.sleep(0)
     # Finishes before any pending response times out.
     await until(lambda: len(two.requests) == 50, PATIENCE_S, 0.02)
-    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong(
-        "journal", 1, 0, True
-    )
+    answer = await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S)
+    assert answer == Pong("journal", 1, 0, True)
 
 
 async def test_queries_are_answered_by_the_direct_handler(cluster: DirectCluster) -> None:
     await cluster.start(ONE)
     await cluster.start(TWO)
-    assert await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S) == Pong(
-        "journal", 1, 0, True
-    )
+    answer = await cluster.peers[ONE].request(TWO, Ping(), timeout_s=PATIENCE_S)
+    assert answer == Pong("journal", 1, 0, True)
 
 
 async def test_an_answer_of_the_wrong_kind_is_rejected(cluster: DirectCluster) -> None:

@@ -74,10 +74,8 @@ async def test_migration_preserves_the_rows_of_the_journal(data):
             "gitquorum/access": 0,
         }.items():
             register = (await journal.load(name, VOTERS)).register
-            assert (register.value, len(register.packs)) == (
-                (await replayed(journal, name)).value,
-                packs,
-            )
+            assert register.value == (await replayed(journal, name)).value
+            assert len(register.packs) == packs
     copy = data / ".journal" / COPY_NAME
     assert preserved(data / JOURNAL) == preserved(copy) == before
     assert stored_format(data / JOURNAL) == 10

@@ -80,7 +80,8 @@ def test_the_up_command_configures_open_access_even_if_the_node_has_no_data(conf
     lost = tmp_path / "lost"
     lost.mkdir()
     (lost / "node.toml").write_text(config.read_text())
-    prepare_migration(cluster_in(tmp_path, lost), output := Recorder())
+    output = Recorder()
+    prepare_migration(cluster_in(tmp_path, lost), output)
     assert Config.from_file(lost / "node.toml").access == "open"
     assert STAYS_OPEN in output.said
 

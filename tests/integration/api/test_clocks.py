@@ -145,12 +145,8 @@ async def test_the_last_day_of_a_key_is_counted_from_the_clusters_time(tmp_path,
         clock = here.cluster[A].runtime.env.clock
         (tmp_path / "key.pub").write_text(new_key(tmp_path / "laptop"))
         ends = str(clock.bounds().earliest.date() + timedelta(days=30))
-        assert (
-            json.loads((await shell.run(f"key add {tmp_path}/key.pub --days 30 --json")).out)[
-                "ends"
-            ]
-            == ends
-        )
+        ran = await shell.run(f"key add {tmp_path}/key.pub --days 30 --json")
+        assert json.loads(ran.out)["ends"] == ends
         clock.bounds = lambda: Now.between(0, clock.own_ms(), END_MS)
         assert (
             "no key was added"

@@ -159,9 +159,8 @@ async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):
         assert (
             await call(site, "POST", "/repos", node=node, json={"repo_id": "ada/new", "from": WEB})
         ).status == 409
-        assert (await call(site, "GET", f"/transactions/{txn}", node=node)).json[
-            "outcome"
-        ] == "committed"
+        answer = await call(site, "GET", f"/transactions/{txn}", node=node)
+        assert answer.json["outcome"] == "committed"
         listed = (await call(site, "GET", "/repos", node=node)).json["repositories"]
         assert [(each["repo_id"], each["version"]) for each in listed] == [
             (WEB, 3),
@@ -554,9 +553,8 @@ async def test_access_rules_also_apply_to_forwarded_requests(site):
     async def check(*callers):
         await box.service.access.try_refresh()
         for (method, pattern), row in routes.items():
-            path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + "?dry" * (
-                method == "DELETE"
-            )
+            query = "?dry" if method == "DELETE" else ""
+            path = re.sub(r"\{.*?}", lambda part: PATHS.get(part[0], "main"), pattern) + query
             for who in callers:
                 site.forwarded.clear()
                 answer = await call(site, method, path, token=secrets[who])
@@ -646,7 +644,8 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
         http = f"{site.url(site.outsider)}/{WEB}.git".replace("//", f"//ada:{site.ada.token}@")
         await run("clone", ssh, str(work), cwd=site.folder)
         for number, url in enumerate((http, ssh)):
-            (work / "README.md").write_bytes(content := os.urandom(1_500_000))
+            content = os.urandom(1_500_000)
+            (work / "README.md").write_bytes(content)
             await run("commit", "-am", "More than git buffers")
             await run("push", url, "main")
             for version in (0, 2):

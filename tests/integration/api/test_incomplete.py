@@ -78,9 +78,8 @@ async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(
         tip = await web.create(WEB, {"a": "a"})
         await move_mark(ZERO_OID, tip)
         for path in PAGES:
-            assert "incomplete until 'gitquorum restore' has finished" in await ada.reads(
-                f"/{WEB}{path}", 409
-            )
+            page = await ada.reads(f"/{WEB}{path}", 409)
+            assert "incomplete until 'gitquorum restore' has finished" in page
         assert {path: await status(path) for path in CONTENT} == dict.fromkeys(CONTENT, 409)
         assert (
             await status(
@@ -103,7 +102,8 @@ async def test_an_incomplete_repository_serves_its_settings_but_not_its_content(
 async def test_ssh_clients_are_told_about_oversized_pushes_and_incomplete_repositories(tmp_path):
     need("ssh")
     async with ssh_site(tmp_path, pack_bytes_max=100_000) as here:
-        await here.git("clone", here.url, str(clone := tmp_path / "clone"))
+        clone = tmp_path / "clone"
+        await here.git("clone", here.url, str(clone))
         (clone / "noise").write_bytes(os.urandom(300_000))
         await here.git("add", "noise", cwd=clone)
         await here.git("commit", "-m", "noise", cwd=clone)

@@ -176,9 +176,8 @@ async def test_the_web_ui_asks_for_the_token_to_rename_delete_or_undelete(tmp_pa
             0,
             1,
         ]
-        assert (await confirmed("/-/trash", id="ada/web", name="ada/site")).headers[
-            "location"
-        ] == "/ada/site"
+        answer = await confirmed("/-/trash", id="ada/web", name="ada/site")
+        assert answer.headers["location"] == "/ada/site"
         assert "/ada/site.git" in await ada.reads("/ada/site")
 
 

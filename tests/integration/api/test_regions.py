@@ -71,12 +71,8 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
         large = f"/{WEB}.git/info/lfs/objects/{sha256(content).hexdigest()}"
         offer = {"operation": "upload", "objects": [{"oid": large[-64:], "size": len(content)}]}
         batch = f"/{WEB}.git/info/lfs/objects/batch", json.dumps(offer).encode()
-        assert (
-            "actions"
-            in (await call("POST", *batch, Content_Type="application/vnd.git-lfs+json")).json[
-                "objects"
-            ][0]
-        )
+        answer = await call("POST", *batch, Content_Type="application/vnd.git-lfs+json")
+        assert "actions" in answer.json["objects"][0]
         assert (await call("PUT", large, content)).status == 200
         assert site.forwarded[0] == replica
         assert site.forwarded[1] in HOME
@@ -99,9 +95,8 @@ async def test_reads_are_served_locally_and_writes_go_to_the_home_region(tmp_pat
         assert fresh.headers["x-gitquorum-age"] == "0.000"
         object.__setattr__(site.ssh_contexts[replica].config, "consistency", "local")
         for node, consistency in ((replica, "local"), (neighbor, "linearizable")):
-            assert (await call("GET", refs, node=node)).headers[
-                "x-gitquorum-consistency"
-            ] == consistency
+            answer = await call("GET", refs, node=node)
+            assert answer.headers["x-gitquorum-consistency"] == consistency
         await switch_off(site, HOME)
         for path in (refs, f"/{WEB}.git/info/refs?service=git-upload-pack"):
             old = await call("GET", path, X_Gitquorum_Consistency="bounded=600")
@@ -131,7 +126,8 @@ async def test_a_new_cluster_can_be_restored_from_read_replicas_if_the_home_regi
         shell = Terminal(
             site.url(FAR[0]), (await site.account("ada", admin=True)).token, tmp_path, capsys
         )
-        site.auth, folder = {"Authorization": f"Bearer {shell.token}"}, tmp_path / "rescued"
+        site.auth = {"Authorization": f"Bearer {shell.token}"}
+        folder = tmp_path / "rescued"
         tips = {
             name: await site.create(name, {"name": name})
             for name in (WEB, "acme/docs", "acme/shop")

@@ -229,7 +229,8 @@ async def test_a_fetch_counts_as_failed_if_git_dies(
 
 
 async def test_a_fetch_that_times_out_in_the_queue_counts_as_failed(front: Front) -> None:
-    front.node.queue, front.node.fails["upload_pack"] = (3,), Busy("no turn")
+    front.node.queue = (3,)
+    front.node.fails["upload_pack"] = Busy("no turn")
     assert (await front.fetch()).status == 200
     assert front.told == [("clone", "failed")]
 

@@ -37,7 +37,8 @@ def node(tmp_path):
             {"bob": {"kind": "user"}, "acme": {"kind": "group", "members": {"bob": "write"}}},
         )
         node.do("POST", "/repos", {"repo_id": BIG})
-        node.work, node.backup = node.server.work(commits=1), tmp_path / "backup"
+        node.work = node.server.work(commits=1)
+        node.backup = tmp_path / "backup"
         yield node
 
 

@@ -27,7 +27,8 @@ def node(tmp_path_factory):
             "PATCH", "/access", {**users, "acme": {"kind": "group", "members": {"bob": "write"}}}
         )
         node.bob = node.do("POST", "/tokens", {"for": "bob", "name": "t", "may": "write"})["token"]
-        node.work, node.backup = node.server.work(), node.server.folder / "backup"
+        node.work = node.server.work()
+        node.backup = node.server.folder / "backup"
         for name in (WEB, "acme/old", "gitquorum/notes"):
             node.do("POST", "/repos", {"repo_id": name})
             node.git("push", node.remote(name), "main", "main:release/1", cwd=node.work)
@@ -127,9 +128,8 @@ def test_a_restored_rule_grants_nothing_to_a_different_user_with_the_same_name(n
             "--only gitquorum/notes",
         ):
             assert words in left_out
-        assert restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])[
-            "restored"
-        ] == ["gitquorum/notes"]
+        result = restore(other.url, node.backup, Recorder(), only=["gitquorum/notes"])
+        assert result["restored"] == ["gitquorum/notes"]
 
 
 def test_a_full_restore_adds_the_rights_that_a_partial_restore_omitted(node, tmp_path):
@@ -148,9 +148,8 @@ def test_a_restore_brings_back_refs_that_are_older_than_the_rules_of_their_owner
     with operated(tmp_path / "old") as node:
         node.do("PATCH", "/access", {"ada": {"kind": "user"}, "acme": {"kind": "group"}})
         node.do("POST", "/repos", {"repo_id": WEB})
-        node.git(
-            "push", node.remote(WEB), "main", "main:release/1", cwd=(work := node.server.work())
-        )
+        work = node.server.work()
+        node.git("push", node.remote(WEB), "main", "main:release/1", cwd=work)
         node.do("PATCH", "/access", rules)
         backup(node.url, tmp_path / "backup", None, Recorder())
         saved = records(node), node.do("GET", f"/repos/{WEB}/refs")["refs"]

@@ -137,9 +137,8 @@ async def test_a_restored_repository_follows_a_rename_that_was_made_during_the_r
     create = NameService.create
 
     async def rename_and_create(*arguments, **options):
-        assert (await op.shell.rest("POST", "/-/owners/acme/rename", {"to": "corp"})).body[
-            "finished"
-        ]
+        answer = await op.shell.rest("POST", "/-/owners/acme/rename", {"to": "corp"})
+        assert answer.body["finished"]
         return await create(*arguments, **options)
 
     async with operator(tmp_path, capsys) as op:

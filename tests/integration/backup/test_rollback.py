@@ -107,9 +107,8 @@ async def test_lost_pushes_are_reported_protected_and_restored(tmp_path, capsys)
             "reused": "reused-restored",
         }
         assert {name: await op.tip(f"acme/{copies.get(name, name)}") for name in lost} == lost
-        assert (await op.shell.rest("GET", f"{api}-restored/commits/main/status")).body[
-            "state"
-        ] == "failure"
+        answer = await op.shell.rest("GET", f"{api}-restored/commits/main/status")
+        assert answer.body["state"] == "failure"
         assert [
             each["tag_name"]
             for each in (await op.shell.rest("GET", f"{api}-restored/releases")).body

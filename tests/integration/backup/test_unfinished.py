@@ -29,15 +29,15 @@ def node(tmp_path_factory):
             node.do("POST", "/repos", {"repo_id": name})
             node.git("push", node.remote(name), "main", "v1", cwd=work)
         node.do("PATCH", "/access", {name: {"about": name} for name in NAMES})
-        node.saved, node.first = state(node), node.server.folder / "first"
+        node.saved = state(node)
+        node.first = node.server.folder / "first"
         backup(node.url, node.first, None, Recorder())
         yield node
 
 
 def state(node):
-    return [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES], node.do(
-        "GET", "/access"
-    )["records"]
+    refs = [node.do("GET", f"/repos/{name}/refs")["refs"] for name in NAMES]
+    return refs, node.do("GET", "/access")["records"]
 
 
 def interrupt(node, folder, step):
@@ -72,7 +72,8 @@ def test_the_rerun_finishes_the_restore_from_the_backup_that_it_began_with(node,
 
 
 def test_the_rerun_lists_what_a_restore_has_left_out_if_it_died_before_its_report(node, tmp_path):
-    shutil.copytree(node.first, saved := tmp_path / "public")
+    saved = tmp_path / "public"
+    shutil.copytree(node.first, saved)
     node.do("PATCH", "/access", {"acme/web": {"public": True}})
     backup(node.url, saved, None, Recorder())
     with pytest.MonkeyPatch.context() as patch:
@@ -106,9 +107,8 @@ def test_a_half_restored_repository_is_recognized_without_a_note(node, tmp_path,
 
 
 def state_of_first(node):
-    return node.do("GET", f"/repos/{NAMES[0]}/refs")["refs"], node.do("GET", "/access")["records"][
-        NAMES[0]
-    ]["about"]
+    refs = node.do("GET", f"/repos/{NAMES[0]}/refs")["refs"]
+    return refs, node.do("GET", "/access")["records"][NAMES[0]]["about"]
 
 
 def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node, tmp_path):
@@ -117,7 +117,8 @@ def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node
     node.do("PATCH", "/access", {"ada": {"kind": "user"}})
     backup(node.url, folder, 1, Recorder())
     with pytest.raises(CommandError, match="run the commands above"):
-        restore(node.url, folder, output := Recorder(), number=2)
+        output = Recorder()
+        restore(node.url, folder, output, number=2)
     assert output.said[-1].endswith(f"run: gitquorum restore {folder} --number 1 --only {NAMES[0]}")
     restore(node.url, folder, Recorder())
     node.saved = state(node)

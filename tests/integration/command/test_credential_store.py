@@ -324,12 +324,8 @@ def test_an_invalid_login_name_falls_back_to_a_default(
 
     monkeypatch.setenv("LOGNAME", name)
     for home in fake_home(tmp_path, monkeypatch):
-        assert (
-            up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())[
-                "account"
-            ]
-            == "first"
-        )
+        result = up(home, UpOptions(nodes=1, base_port=base_port(1), broker="direct"), Recorder())
+        assert result["account"] == "first"
 
 
 def test_a_lost_token_is_recreated(running: Home) -> None:

@@ -234,7 +234,8 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
                 yield from (
                     f"{path}?{name}={PARAMETERS[name]}" for name in query & PARAMETERS.keys()
                 )
-                yield from [path] * ("{owner}" in path)
+                if "{owner}" in path:
+                    yield path
 
     def filled(path, names):
         owner = "{user}" if "/users/" in path else "{group}"

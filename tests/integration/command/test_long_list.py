@@ -72,7 +72,8 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(
             here.url(A), (await here.account("root", admin=True)).token, tmp_path, capsys
         )
         # A single node does not need to forward pushes.
-        access, here.push = here.service.access, partial(WebSite.push, here)
+        access = here.service.access
+        here.push = partial(WebSite.push, here)
         bob = (await here.account("bob")).token
         await shell.rest("POST", "/repos", {"repo_id": "acme/old"})
         await until(lambda: access.refs.resident is not access.refs)

@@ -65,7 +65,8 @@ def printed(capsys):
 
 def pages(node, path):
     while path:
-        yield (answer := get(node.url, path)).require(path)
+        answer = get(node.url, path)
+        yield answer.require(path)
         path = next_page(answer.link)
 
 

@@ -57,9 +57,8 @@ async def test_a_backup_is_complete_and_can_be_restored_by_repository_name(
     await here.cluster[outsider].service.nodes.remove("operator", leaving)
     # The last change of acme/site is its handover.
     assert "2 repositories" in (await shell.run(f"backup {folder}")).out
-    assert json.loads((await shell.run(f"backup verify {folder} --json")).out)["backups"][1][
-        "keys"
-    ][leaving]
+    ran = await shell.run(f"backup verify {folder} --json")
+    assert json.loads(ran.out)["backups"][1]["keys"][leaving]
 
     async def check(shell, name):
         assert (
@@ -105,9 +104,8 @@ async def test_maintenance_commands_contact_the_voters_of_the_repository(placed)
         found = json.loads((await shell.run("dataloss --json", code=code)).out)["repositories"]
         return next(each for each in found if each["repo_id"] == "acme/site")
 
-    assert {each["node_id"] for each in (await dataloss(0))["replicas"] if each["version"]} == set(
-        voters
-    )
+    report = await dataloss(0)
+    assert {each["node_id"] for each in report["replicas"] if each["version"]} == set(voters)
     voter = ClusterNode(voters[1], 0, here.folder, here.url(voters[1]))
     with acting_with(SimpleNamespace(secret=lambda url: shell.token)):
         assert await asyncio.to_thread(list, _stored_refs(voter, ["acme/web"])) == [

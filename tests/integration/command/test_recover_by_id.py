@@ -23,9 +23,8 @@ WEB = "acme/web"
 
 
 async def tip_of(where, folder):
-    return (await asyncio.to_thread(git, "ls-remote", str(where), "main", cwd=folder)).out.split()[
-        0
-    ]
+    ran = await asyncio.to_thread(git, "ls-remote", str(where), "main", cwd=folder)
+    return ran.out.split()[0]
 
 
 async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
@@ -53,9 +52,8 @@ async def test_a_trashed_repository_can_be_recovered_by_id(tmp_path, capsys):
             )
             await shell.run(f"repo delete {WEB} --yes")
             await shell.run(f"repo create {WEB}")
-            checked = json.loads((await shell.run(f"verify --id {WEB} --json")).out)[
-                "repositories"
-            ][0]
+            ran = await shell.run(f"verify --id {WEB} --json")
+            checked = json.loads(ran.out)["repositories"][0]
             assert [each["version"] for each in checked["replicas"]] == [5, 5, 5], (
                 "its namesake is at version 1"
             )

@@ -52,9 +52,8 @@ async def test_an_interrupted_rename_shows_in_doctor_and_keeps_everything_workin
 
         await shell.run("user rename bob rob", token="bob-all", code=1)
         assert "not a group" in (await shell.run("group rename bob rob", code=3)).err
-        assert not (await shell.rest("POST", "/-/owners/bob/rename", {"to": "rob"})).body[
-            "finished"
-        ]
+        answer = await shell.rest("POST", "/-/owners/bob/rename", {"to": "rob"})
+        assert not answer.body["finished"]
         (found,) = await asyncio.to_thread(diagnose, shell)
         assert found.state == "problem"
         assert found.commands == ("gitquorum user rename bob rob",)

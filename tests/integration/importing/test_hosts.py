@@ -186,7 +186,8 @@ def test_a_rate_limited_request_is_retried_after_the_requested_delay(
     host.otherwise = lambda _: (
         (status, {"message": message}, headers) if len(host.asked) < 3 else (200, [], {})
     )
-    assert SourceApi("", Recorder(), waits := Waits()).get(host.url).status == 200
+    waits = Waits()
+    assert SourceApi("", Recorder(), waits).get(host.url).status == 200
     assert waits.seconds == seconds
 
 
@@ -195,7 +196,8 @@ def test_a_rate_limited_request_is_retried_after_the_requested_delay(
 )
 def test_a_truncated_answer_is_requested_again(host: Server, headers: dict[str, str]) -> None:
     host.otherwise = lambda _: (200, b"[1, ", headers) if len(host.asked) < 3 else (200, [1, 2], {})
-    assert SourceApi("", Recorder(), waits := Waits()).get(host.url).body == b"[1, 2]"
+    waits = Waits()
+    assert SourceApi("", Recorder(), waits).get(host.url).body == b"[1, 2]"
     assert waits.seconds == [1, 2]
 
 
@@ -211,9 +213,8 @@ def test_a_connection_error_is_retried_a_limited_number_of_times(
         if listens:
             silent.listen()
         with pytest.raises(CommandError, match=f"{said}; try again later"):
-            SourceApi("", Recorder(), waits := Waits()).get(
-                f"http://127.0.0.1:{silent.getsockname()[1]}"
-            )
+            waits = Waits()
+            SourceApi("", Recorder(), waits).get(f"http://127.0.0.1:{silent.getsockname()[1]}")
     assert waits.seconds == [1, 2, 4, 8, 16]
 
 

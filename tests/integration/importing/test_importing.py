@@ -273,11 +273,8 @@ def test_a_push_that_waited_too_long_is_tried_again(monkeypatch: pytest.MonkeyPa
 
 def latest(node: Server, name: str) -> str:
     """Returns the transaction ID of the repository's last change."""
-    return str(
-        get(address(node), f"/repos/{name}/history").body["changes"][-1]["requests"][0][
-            "transaction_id"
-        ]
-    )
+    history = get(address(node), f"/repos/{name}/history").body
+    return str(history["changes"][-1]["requests"][0]["transaction_id"])
 
 
 @pytest.mark.parametrize(
@@ -339,11 +336,11 @@ def test_an_import_refuses_invalid_ref_names_unless_told_to_skip_them(node, name
     tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
     (path / ".git/packed-refs").write_bytes(b"%b refs/heads/%b\n" % (tip.encode(), branch))
     with pytest.raises(CommandError, match=f"--skip-invalid-refs\n.*{reason}"):
-        import_(address(node), str(path), f"team/{name}", output := Recorder())
+        output = Recorder()
+        import_(address(node), str(path), f"team/{name}", output)
     assert not output.said
-    (line,) = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)[
-        "left_out"
-    ]
+    report = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)
+    (line,) = report["left_out"]
     assert reason in line
     assert set(node.refs(f"team/{name}")) == {"refs/heads/main", "refs/tags/v1"}
 

@@ -78,7 +78,8 @@ def test_large_files_are_imported_despite_misleading_lfs_settings(node, old, tmp
         f"[lfs]\nfetchexclude = *\nskipdownloaderrors = true\nstorage = {tmp_path}/elsewhere\n"
     )
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "config"))
-    result = import_(node.address, old, "team/new", output := Recorder())
+    output = Recorder()
+    result = import_(node.address, old, "team/new", output)
     assert result["large_files"] == 1
     assert get(node.address, "/repos/team/new").body["large_files"] == 1
     assert output.said[-1].startswith(".lfsconfig on refs/heads/main")

@@ -226,7 +226,8 @@ def test_an_import_succeeds_even_if_a_hook_refuses_to_create_or_delete_the_marke
             ("team/marked", " 0+ refs/", 0),
         ):
             refused.write_text(f"{pattern}\n")
-            report = import_repository(node.url, Job(str(path), name), output := Recorder())
+            output = Recorder()
+            report = import_repository(node.url, Job(str(path), name), output)
             assert refs_of(node.url, name) == report.refs
             assert sum("not marked" in line for line in output.said) == warnings
 
@@ -254,7 +255,6 @@ def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_pat
         rename(node.url, "alice/project", "alice/shop", Recorder(), keep_access=False)
         node.do("PATCH", "/access", {"alice/shop": {"about": "-The shop"}})
         mirror(node.url, "alice/shop", target, Recorder())
-        assert node.git("remote", "get-url", "origin", cwd=target).out.strip() == node.server.url(
-            "alice/shop"
-        )
+        origin = node.git("remote", "get-url", "origin", cwd=target).out.strip()
+        assert origin == node.server.url("alice/shop")
         assert (target / "description").read_text() == "-The shop\n"

@@ -212,7 +212,8 @@ async def test_a_clone_receives_the_base_of_every_delta(tmp_path: Path) -> None:
         )
         new = Oid(git("-C", work, "rev-parse", "HEAD").strip())
         words = ["git", "pack-objects", "--revs", "--stdout", "--thin", "--shallow", "--quiet"]
-        tips = f"{new}\n" + f"^{old}\n" * (old != ZERO_OID)
+        excluded = f"^{old}\n" if old != ZERO_OID else ""
+        tips = f"{new}\n" + excluded
         made = await asyncio.to_thread(
             subprocess.run, words, cwd=work, input=tips.encode(), capture_output=True, check=True
         )

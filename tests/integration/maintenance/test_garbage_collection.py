@@ -224,7 +224,8 @@ async def test_another_node_sweeps_if_the_first_node_has_a_faulty_git(
                 name, packs, [main[2].oid] if lie == "loses an object" else [*roots, gone[0].oid]
             )
 
-        liar.collect, liar.check_collected = lying, lambda *_: asyncio.sleep(0)
+        liar.collect = lying
+        liar.check_collected = lambda *_: asyncio.sleep(0)
         with capture_logs() as logs:
             await mark(cluster)
             await until(
@@ -291,7 +292,8 @@ async def test_a_node_whose_sweep_is_rejected_backs_off_longer_than_its_peer(
             rounds.put_nowait(None)
             return await honest(name, packs, [*roots, gone[0].oid])
 
-        liar.collect, liar.check_collected = lying, lambda *_: asyncio.sleep(0)
+        liar.collect = lying
+        liar.check_collected = lambda *_: asyncio.sleep(0)
         await mark(cluster)
         for _ in range(2):
             await asyncio.wait_for(rounds.get(), 60)
@@ -345,11 +347,11 @@ async def test_a_repack_during_a_sweep_combines_only_unmarked_packs(tmp_path: Pa
         _, go_on = held_up(cluster[A].store.repacker, "collect")
         await mark(cluster)
         for number in range(4):
-            await push(cluster, B, MAIN, main[-1], new := history(1, b"%d" % number, main[-1]))
+            new = history(1, b"%d" % number, main[-1])
+            await push(cluster, B, MAIN, main[-1], new)
             main += new
-        insides.packing(cluster[B].runtime)._plans[NAME.key] = pack_scheduler._Plan(
-            0.0, quiet=False
-        )
+        scheduler = insides.packing(cluster[B].runtime)
+        scheduler._plans[NAME.key] = pack_scheduler._Plan(0.0, quiet=False)
         replica = await cluster[B].replica()
         await until(lambda: len(replica.register.packs) == 3)
         assert len(replica.register.marked_packs) == 2

@@ -163,7 +163,8 @@ async def test_random_sweeps_never_drop_a_referenced_file(
             for step in steps:
                 node = rng.choice(cluster.nodes)
                 content = rng.choice(list(contents.values()))
-                if file_of(content).sha256 not in (register := await cluster.read(node)).files:
+                register = await cluster.read(node)
+                if file_of(content).sha256 not in register.files:
                     counts[f"upload {(await upload(cluster, node, content)).kind.value}"] += 1
                 await asyncio.sleep(0.05 * rng.random())
                 counts[

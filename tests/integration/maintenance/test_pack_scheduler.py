@@ -139,7 +139,8 @@ async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
         async def lying(name: str, packs: Sequence[PackRef]) -> PackRef:
             return await honest(name, packs[1:])
 
-        liar.join, liar.check = lying, lambda *_: asyncio.sleep(0)
+        liar.join = lying
+        liar.check = lambda *_: asyncio.sleep(0)
         await cluster.create()
         with capture_logs() as logs:
             await pushes(cluster, (A,) * 4)
@@ -206,9 +207,12 @@ async def test_the_pack_of_an_accepted_change_is_kept(tmp_path: Path) -> None:
         )
         pushing = asyncio.create_task(pushes(cluster, (A,)))
         replica = await cluster[B].replica()
-        await until(
-            lambda: (doubt := replica.voter.record.in_doubt) is not None and bool(doubt.packs)
-        )
+
+        def has_packs_in_doubt():
+            doubt = replica.voter.record.in_doubt
+            return doubt is not None and bool(doubt.packs)
+
+        await until(has_packs_in_doubt)
         assert not replica.register.packs
         assert len(replica.packs_needed() or ()) == 1
         cluster.network.rule = lambda sender, to, message: 0.0

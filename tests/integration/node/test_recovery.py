@@ -457,9 +457,8 @@ async def test_random_crashes_never_lose_acknowledged_pushes_or_apply_aborted_pu
                     outcome = await pushing
                 except (AssertionError, asyncio.CancelledError):
                     continue
-                {COMMITTED: committed, OutcomeKind.ABORTED: aborted}.get(outcome.kind, set()).add(
-                    number
-                )
+                by_outcome = {COMMITTED: committed, OutcomeKind.ABORTED: aborted}
+                by_outcome.get(outcome.kind, set()).add(number)
                 if outcome.kind is not COMMITTED:
                     # Without this pause, all remaining pushes would fail during one outage.
                     await asyncio.sleep(0.3)

@@ -75,9 +75,12 @@ async def test_conflicting_pushes_made_during_a_partition_can_be_merged(tmp_path
                 == {"outpost_unsent_seconds": 0, "outpost_unsent_refs": 0, "outpost_conflicts": 1}
             )
         )
-        await w.wait_for(
-            lambda: (report := w.cluster[A].service.outposts.of(WEB)[0].report) and report.conflicts
-        )
+
+        def reported_conflicts():
+            report = w.cluster[A].service.outposts.of(WEB)[0].report
+            return report and report.conflicts
+
+        await w.wait_for(reported_conflicts)
         visitor = await w.site.account("root", admin=True)
         for page in ("/-/cluster", f"/{WEB}/settings", f"/{WEB}"):
             assert "1 conflict" in await visitor.reads(page)
@@ -127,9 +130,8 @@ async def test_rest_responses_name_the_outpost_that_served_the_request(tmp_path,
         assert made.json["repo_id"] == WEB
         assert made.headers["x-gitquorum-outpost"] == "eu"
         assert "x-gitquorum-version" not in made.headers
-        assert (await w.call(A, "GET", f"/transactions/{made.json['transaction_id']}")).json[
-            "outcome"
-        ] == "outpost"
+        answer = await w.call(A, "GET", f"/transactions/{made.json['transaction_id']}")
+        assert answer.json["outcome"] == "outpost"
         assert await w.equal() == {MAIN: made.json["commit"]}
         for path in (f"/repos/{WEB}/refs", f"/api/v3/repos/{WEB}/git/matching-refs"):
             shown = await w.call(near, "GET", path)

@@ -148,9 +148,8 @@ async def test_the_manual_policy_blocks_pushes_to_a_branch_until_its_conflict_is
         await bob.commit("more")
         assert f"merge or delete {kept('main', theirs)}" in await bob.push(ok=False)
         shell = Terminal(w.site.url(w.leader()), w.tokens["bob"], tmp_path, capsys)
-        for command in json.loads((await shell.run(f"repo conflicts {WEB} --json")).out)[
-            "conflicts"
-        ][0]["commands"]:
+        ran = await shell.run(f"repo conflicts {WEB} --json")
+        for command in json.loads(ran.out)["conflicts"][0]["commands"]:
             await bob.git(*shlex.split(command)[1:])
         assert await w.equal() == {MAIN: (await bob.git("rev-parse", "HEAD")).out.strip()}
 

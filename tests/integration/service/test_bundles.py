@@ -31,7 +31,8 @@ async def test_a_bundle_is_built_when_a_repository_is_cloned_for_the_second_time
         little = history(1, b"little", tip)
         await push(cluster, A, MAIN, tip, little)
         assert await cache.for_clone(NAME.key) is first
-        await push(cluster, A, MAIN, little[-1], much := history(1, os.urandom(5000), little[-1]))
+        much = history(1, os.urandom(5000), little[-1])
+        await push(cluster, A, MAIN, little[-1], much)
         with capture_logs() as lines:
             assert await cache.for_clone(NAME.key) is first, "nobody waits for a replacement"
             await until(lambda: any(line["event"] == "bundle made" for line in lines))

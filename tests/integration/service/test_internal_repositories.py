@@ -137,7 +137,6 @@ async def test_a_list_reads_no_internal_repository_for_a_client_that_is_not_an_a
             '{search(query:"user:acme is:internal",type:REPOSITORY,first:9){nodes{...on '
             "Repository{name}}}}"
         )
-        assert (await job("POST", "/api/graphql", {"query": query})).json["data"]["search"][
-            "nodes"
-        ] == [{"name": "web"}]
+        answer = await job("POST", "/api/graphql", {"query": query})
+        assert answer.json["data"]["search"]["nodes"] == [{"name": "web"}]
         assert read & {"acme/web", "acme/wiki"} == {"acme/web"}

@@ -168,9 +168,8 @@ async def test_a_ref_restriction_is_enforced_in_every_interface(tmp_path, capsys
 
         browser = here.site.stranger()
         await browser.post("/-/sign-in", {"token": token})
-        assert "read and push to refs/heads/bot/*, refs/heads/exact" in await browser.reads(
-            "/-/account"
-        )
+        page = await browser.reads("/-/account")
+        assert "read and push to refs/heads/bot/*, refs/heads/exact" in page
         new = {"do": "make", "name": "free", "may": "write", "days": "7", "token": token}
         assert (await browser.post("/-/account", new)).status == 403
         restored = await browser.post(

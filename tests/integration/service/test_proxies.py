@@ -113,10 +113,8 @@ async def test_a_sign_in_reaches_the_issuer_through_the_proxy(tmp_path, monkeypa
             }
         ]
         async with site(tmp_path, issuers=issuers, public_url="https://example.org/git") as here:
-            corp.user_info, browser = (
-                {"sub": "00u1", "preferred_username": "bob"},
-                World(here, corp).browser(),
-            )
+            corp.user_info = {"sub": "00u1", "preferred_username": "bob"}
+            browser = World(here, corp).browser()
             await browser.sign_in()
             # For the keys, and for the code.
             assert await browser.account() == "bob"

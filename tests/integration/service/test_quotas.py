@@ -117,9 +117,8 @@ async def test_a_full_repository_accepts_deletions_but_no_new_data(tmp_path, cap
         batch = json.dumps(
             {"operation": "upload", "objects": [{"oid": sha256, "size": 4}]}
         ).encode()
-        assert (await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)).json["objects"][0][
-            "error"
-        ]["code"] == 413
+        answer = await ask(here.apps[A], "POST", f"{lfs}/batch", batch, headers)
+        assert answer.json["objects"][0]["error"]["code"] == 413
         assert (await ask(here.apps[A], "PUT", f"{lfs}/{sha256}", b"logo", headers)).status == 413
         register = await here.cluster.read(A, RepositoryName("root", "web"))
         assert list(register.refs) == ["refs/heads/main"]

@@ -128,9 +128,8 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
             30,
             0.02,
         )
-        assert (await shell.rest("GET", f"/repos/{WEB}/history")).body["changes"][-1]["requests"][
-            0
-        ]["updates"][0]["old"] == ZERO
+        response = await shell.rest("GET", f"/repos/{WEB}/history")
+        assert response.body["changes"][-1]["requests"][0]["updates"][0]["old"] == ZERO
 
         # This push has a streamed pack, a delta against a stored object, an annotated tag and a
         # pointer.
@@ -271,9 +270,8 @@ async def test_a_sha256_repository_supports_import_mirror_fork_and_restore(
         await shell.run("repo create acme/empty --object-format sha256")
         await shell.run(f"backup {tmp_path / 'saved'}")
         await shell.run(f"restore {tmp_path / 'saved'} --only acme/empty --as acme/still-empty")
-        assert (await shell.rest("GET", "/repos/acme/still-empty")).body[
-            "object_format"
-        ] == "sha256"
+        answer = await shell.rest("GET", "/repos/acme/still-empty")
+        assert answer.body["object_format"] == "sha256"
         await shell.run(f"restore {tmp_path / 'saved'} --only acme/fork --as acme/restored")
         assert await cloned_tip(shell.remote("acme/restored"), tmp_path / "restored") == work.tip()
         assert (await shell.rest("GET", "/repos/acme/restored")).body["large_files"] == 1

@@ -45,11 +45,8 @@ async def readable(here, name, token=""):
 
 def live(here):
     lists = here.service.access.state.lists
-    return sorted(
-        each.name
-        for key, _ in lists.entries.items()
-        if (each := lists.get(key)) and each.state == "live"
-    )
+    entries = (lists.get(key) for key, _ in lists.entries.items())
+    return sorted(each.name for each in entries if each and each.state == "live")
 
 
 async def test_what_closes_a_repository_closes_its_wiki_and_what_opens_it_does_not(

@@ -71,9 +71,8 @@ async def test_silent_clients_are_disconnected_without_blocking_scrapes(
         for _ in range(3 * port.CONNECTIONS_MAX)
     ]
     assert (await say(number, b"GET /metrics HTTP/1.1\r\n\r\n"))[0] == 200
-    assert await asyncio.gather(*(client.until_closed() for client in silent)) == [(0, b"")] * len(
-        silent
-    )
+    endings = await asyncio.gather(*(client.until_closed() for client in silent))
+    assert endings == [(0, b"")] * len(silent)
 
 
 async def test_an_error_is_reported_if_the_port_is_in_use(number: int) -> None:

@@ -74,7 +74,9 @@ def of_git(folder: Path, old: str, new: str, spaces: bool) -> list[Line]:
                 sign = line[0]
                 text = visible(line[1:].removesuffix("\r"))
                 if sign != "\\":
-                    found.append((sign, before * (sign != "+"), after * (sign != "-"), text))
+                    found.append(
+                        (sign, 0 if sign == "+" else before, 0 if sign == "-" else after, text)
+                    )
                     before = before + (sign != "+")
                     after = after + (sign != "-")
     return found

@@ -48,7 +48,8 @@ def main():
         gc.freeze()  # lets later collections skip the objects that are still alive
         if options.trace or (report.violation and options.real):
             _print("\n".join(report.trace))
-        failed += [seed] * bool(report.violation)
+        if report.violation:
+            failed.append(seed)
         steps = ", ".join(name.partition(": ")[2] for name in report.counts if ": " in name)
         _print(f"seed {seed}: " + (f"FAILED: {report.violation}" if report.violation else steps))
     for name, number in sorted(counts.items()):

@@ -75,15 +75,15 @@ class Ledger:
         if taken is None:
             return False
         version, at_outpost = taken
-        deployment.record(
-            f"{node.id} acknowledged {ref} to {name} as version {version}"
-            + " of an outpost" * at_outpost
-        )
-        if not (at_outpost or seen.at_outpost) and (missing := earlier - seen.names):
-            raise Violation(
-                f"two histories: {node.id} acknowledged a push to {name}, "
-                f"which lacks {sorted(missing)} there"
-            )
+        where = " of an outpost" if at_outpost else ""
+        deployment.record(f"{node.id} acknowledged {ref} to {name} as version {version}" + where)
+        if not (at_outpost or seen.at_outpost):
+            missing = earlier - seen.names
+            if missing:
+                raise Violation(
+                    f"two histories: {node.id} acknowledged a push to {name}, "
+                    f"which lacks {sorted(missing)} there"
+                )
         repository.id = self._copy(node, name)["id"]
         self.pushes.append(
             Push(ref, repository, at_outpost, {repository.id: math.inf if at_outpost else version})
@@ -110,7 +110,9 @@ class Ledger:
         self._wait_for_outposts()
         self._empty_trash()
         names = [each["repo_id"] for each in deployment.must("repo", "list", "--json").json]
-        self.live, self.trash, pushes = {}, [], {each.ref: each for each in self.pushes}
+        self.live = {}
+        self.trash = []
+        pushes = {each.ref: each for each in self.pushes}
         for name in sorted(set(names) - {str(ACCESS_REPOSITORY)}):
             node = rng.choice([each for each in deployment.nodes if each.region in ("", "us")])
             seen = deployment.refs(node, name)
@@ -120,7 +122,9 @@ class Ledger:
                 )
             known = [pushes[ref] for ref in sorted(seen.names) if ref in pushes]
             repository = self.live[name] = known[0].repository if known else Repository("", 0)
-            repository.id, repository.listed_at = self._copy(node, name)["id"], self._list_version()
+            copy_id = self._copy(node, name)["id"]
+            repository.listed_at = self._list_version()
+            repository.id = copy_id
             for push in known:
                 found[push.ref] = Push(push.ref, repository, False, {repository.id: seen.version})
         lost = [
@@ -129,7 +133,8 @@ class Ledger:
         silent = [each.ref for each in lost if not each.announced]
         if silent:
             raise Violation(f"acknowledged pushes were lost without an announcement: {silent}")
-        self.pushes, self.lost = list(found.values()), self.lost + len(lost)
+        self.pushes = list(found.values())
+        self.lost = self.lost + len(lost)
         for name in self.live:
             node = rng.choice(deployment.nodes)
             if not self.push(name, node):

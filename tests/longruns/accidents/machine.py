@@ -110,12 +110,11 @@ class Machine(Box):
     def _mount(self):
         if self._label.exists():
             journal, store, self.stamp.stamp = self._simulation.disks[int(self._label.read_text())]
-            self.journal, self.store = journal.copy(), copy.deepcopy(store)
+            self.journal = journal.copy()
+            self.store = copy.deepcopy(store)
         else:
-            self.journal, self.store = (
-                MemoryJournal(self.node, journal=f"journal-{self.pid}"),
-                Blobs(),
-            )
+            self.journal = MemoryJournal(self.node, journal=f"journal-{self.pid}")
+            self.store = Blobs()
             self._label.parent.mkdir(parents=True, exist_ok=True)
         self.journal.epochs.epoch = replace(
             self.journal.epochs.epoch, boot_id=f"process-{self.pid}"

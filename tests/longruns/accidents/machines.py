@@ -164,8 +164,10 @@ class Machines(Deployment):
         ):
             result = super().paste(line)
         self._stores.clear()
-        if not result.code and (removed := re.search(r" node remove (\S+)", line)):
-            self._members = [each for each in self._members if each.id != removed[1]]
+        if not result.code:
+            removed = re.search(r" node remove (\S+)", line)
+            if removed:
+                self._members = [each for each in self._members if each.id != removed[1]]
         if not result.code and " node replace " in line:
             joins = re.findall(r"^gitquorum setup --join .*", result.out, re.MULTILINE)
             for name, join in zip(re.findall(r"(?<= )node-\d+", line), joins, strict=True):

@@ -114,8 +114,10 @@ def run(seed, *, real=False, verbose=False):
             Seed(deployment, random.Random(seed), report.counts).play(
                 free_port_range(SSH_ABOVE // 2) if real else 3001
             )
-            if simulation and (errors := simulation.errors + simulation.loop.problems):
-                raise Violation(f"a node had an internal error: {errors[0]}")
+            if simulation:
+                errors = simulation.errors + simulation.loop.problems
+                if errors:
+                    raise Violation(f"a node had an internal error: {errors[0]}")
         except Violation as violation:
             report.violation = str(violation)
         return report

@@ -175,6 +175,5 @@ async def leftovers(node: Subject) -> list[str]:
 
 
 def _unfinished(path: Path, data_dir: Path) -> bool:
-    return (path.name.endswith(".lock") and path != data_dir / ".lock") or path.name.startswith(
-        "tmp_"
-    )
+    is_lock = path.name.endswith(".lock") and path != data_dir / ".lock"
+    return is_lock or path.name.startswith("tmp_")

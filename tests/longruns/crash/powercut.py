@@ -42,7 +42,8 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS = 24
 LARGE_PACKS = 4
-STEPS_MAX, DELAY_S_MAX = 24, 0.06
+STEPS_MAX = 24
+DELAY_S_MAX = 0.06
 """The power is cut after a random number of request events plus a random delay, which suits both
 slow and fast machines."""
 LIFE_S_MAX = 8.0

@@ -351,11 +351,13 @@ def main(arguments: list[str]) -> int:
 def _side_by_side(asked: argparse.Namespace, names: list[str], kinds: tuple[str, ...]) -> int:
     """Runs one process for each script and kind of fault, ``--workers`` at a time.
     Prints their output as they finish."""
+    as_json = ["--json"] if asked.json else []
+    folder_option = ["--folder", str(asked.folder)] if asked.folder else []
     more = [
         "--share",
         asked.share,
-        *(["--folder", str(asked.folder)] if asked.folder else []),
-        *["--json"] * asked.json,
+        *folder_option,
+        *as_json,
     ]
 
     def one(job: tuple[str, str]) -> int:

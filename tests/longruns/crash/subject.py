@@ -66,9 +66,10 @@ HURRY = (
 """Shorter pauses for writing, in seconds.
 They save time, because the tests start the node thousands of times."""
 
-PATIENCE_S, HINDERED_S = 30.0, 3.0
-"""``PATIENCE_S`` limits waits that must succeed.
-``HINDERED_S`` limits waits that a fault may block; no check depends on it."""
+PATIENCE_S = 30.0
+"""Limits waits that must succeed."""
+HINDERED_S = 3.0
+"""Limits waits that a fault may block. No check depends on it."""
 
 
 def hurry() -> None:

@@ -100,9 +100,8 @@ async def test_a_node_low_on_disk_space_rejects_changes_and_recovers_without_a_r
         assert "8 MiB are needed (free_bytes_min)" in state().problem
         assert not await node.push(RefName("refs/heads/b1"), packs[1])
         assert "disk full" in told.reasons()
-        assert (await node.runtime.service.reads.read(NAME, Consistency.LINEARIZABLE)).refs[
-            MAIN
-        ].oid == packs[0].tip
+        snapshot = await node.runtime.service.reads.read(NAME, Consistency.LINEARIZABLE)
+        assert snapshot.refs[MAIN].oid == packs[0].tip
         filler.go()
         await until(lambda: state().write_ready, 20, 0.05)
         assert state().problem == ""
@@ -171,9 +170,8 @@ async def test_a_full_disk_blocks_writes_but_not_reads_until_space_is_freed(
         assert refused >= 3, "a full disk was never met"
         assert not node.journal.failed, "full is not failed"
         assert node.runtime.service.status.state().ready
-        assert (await node.runtime.service.reads.read(NAME, Consistency.LOCAL)).refs[
-            MAIN
-        ].oid == packs[0].tip
+        state = await node.runtime.service.reads.read(NAME, Consistency.LOCAL)
+        assert state.refs[MAIN].oid == packs[0].tip
         filler.go()
         async with asyncio.timeout(30):
             while not await node.push(RefName("refs/heads/after"), packs[-1]):  # noqa: ASYNC110

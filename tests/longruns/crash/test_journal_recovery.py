@@ -97,10 +97,8 @@ def test_a_node_rejoins_after_being_killed_at_any_step_of_journal_recovery(data)
     def run(fault):
         shutil.copytree(data, copy)
         seen = watch.run(partial(recover, copy), copy, fault)
-        assert (seen.code, bool(seen.fired)) == ((-9, True) if fault else (0, False)), (
-            fault,
-            seen.told,
-        )
+        assert seen.code == (-9 if fault else 0), (fault, seen.told)
+        assert bool(seen.fired) == bool(fault), (fault, seen.told)
         assert asyncio.run(state(copy)) is MemberState.REJOINING, fault
         (kept,) = (
             path

@@ -407,9 +407,8 @@ class _Watch:
         has exited."""
         try:
             if (number := BY_DESCRIPTOR.get(call.name)) is not None:
-                return os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}").removesuffix(
-                    " (deleted)"
-                )
+                target = os.readlink(f"/proc/{call.pid}/fd/{call.args[number]}")
+                return target.removesuffix(" (deleted)")
             if (number := BY_PATH.get(call.name)) is not None:
                 return self._named(call.pid, f"/proc/{call.pid}/cwd", call.args[number])
             directory, number = BY_DIRECTORY_AND_PATH[call.name]

@@ -114,7 +114,8 @@ class Release:
             uid = pod["metadata"]["uid"]
             if self._uids.get(name) != uid:
                 self.restarted += [name] if name in self._uids else []
-                self._uids[name], self._created_at[name] = uid, time.monotonic()
+                self._uids[name] = uid
+                self._created_at[name] = time.monotonic()
             is_ready = not self.broken(pod) and time.monotonic() > self._created_at[name] + START_S
             self._report(pod, is_ready)
             ready += [name] if is_ready else []

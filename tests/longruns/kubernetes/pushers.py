@@ -21,8 +21,10 @@ class Pushers:
     def __init__(self, folder, environment, token):
         self._folder = folder
         self.step = ""
-        self.acknowledged, self.failed = defaultdict(list), defaultdict(list)
-        """By the step in which the push began: the tags with their commits, and git's messages."""
+        self.acknowledged = defaultdict(list)
+        """The tags with their commits, by the step in which the push began."""
+        self.failed = defaultdict(list)
+        """Git's messages, by the step in which the push began."""
         self.slowest_s = defaultdict(float)
         self.https = f"https://ada:{token}@git.example.org/ada/demo.git"
         self.ssh = "git@git.example.org:ada/demo.git"

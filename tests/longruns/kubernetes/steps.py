@@ -268,15 +268,14 @@ def run_scenario(release, name, old, say):
     )
     with pushers.running():
         for step in SCENARIOS[name]:
-            pushers.step, began_at = step.__name__, time.monotonic()
+            pushers.step = step.__name__
+            began_at = time.monotonic()
             try:
                 step(release)
                 time.sleep(AFTER_S)
             finally:
-                acknowledged, failed = (
-                    pushers.acknowledged[pushers.step],
-                    pushers.failed[pushers.step],
-                )
+                acknowledged = pushers.acknowledged[pushers.step]
+                failed = pushers.failed[pushers.step]
                 counts = (
                     f"{len(acknowledged)} acknowledged, {len(failed)} failed, "
                     f"slowest {pushers.slowest_s[pushers.step]:.1f} s"

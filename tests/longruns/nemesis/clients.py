@@ -163,11 +163,13 @@ class Client:
         capabilities = f"{PUSH_CAPABILITIES} session-id={uuid4().hex}"
         body = push_body([(each.old, each.new, each.ref) for each in updates], pack, capabilities)
         start = self._recorder.now()
-        if self._pushes % 2 == 0 and (problem := await self._list_refs(node, repository)):
-            told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
-            return self._recorder.add(
-                self.name, Kind.PUSH, repository, node, start, told, "raw", updates
-            )
+        if self._pushes % 2 == 0:
+            problem = await self._list_refs(node, repository)
+            if problem:
+                told = ParsedResponse(Outcome.UNSENT, f"the refs were not listed: {problem}")
+                return self._recorder.add(
+                    self.name, Kind.PUSH, repository, node, start, told, "raw", updates
+                )
         path = f"/{repository}.git/git-receive-pack"
         headers = {"Content-Type": PUSH_TYPE}
         return await self._do(

@@ -29,9 +29,10 @@ from tests.support.cluster.harness import GIT, git, git_environment, refs_of
 from tests.support.regions.commits import format_of
 from tests.support.values.ssh import ssh_command
 
-LARGE_EVERY, LARGE_BYTES = 12, (256 * 1024, 1280 * 1024)
-"""Every twelfth push has a blob in this range of sizes.
-Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
+LARGE_EVERY = 12
+"""One push in this many has a large blob."""
+LARGE_BYTES = (256 * 1024, 1280 * 1024)
+"""The range of its size. Curl can repeat a POST of up to 1 MiB, and git streams a larger one."""
 
 _REFUSED = re.compile(r"^!\t.*\[(?:remote )?rejected\] \((.*)\)$", re.MULTILINE)
 UNSENT = re.compile(

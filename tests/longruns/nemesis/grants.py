@@ -122,10 +122,11 @@ class Grants:
                         break
                     is_certain &= outcome is not Outcome.UNKNOWN
                     await asyncio.sleep(0.3)
+                stale_s = 0 if change.grants else MAX_AGE_S
                 await self._read_for(
                     session,
                     account,
-                    self._rng.uniform(0.2, 2) + MAX_AGE_S * (not change.grants),
+                    self._rng.uniform(0.2, 2) + stale_s,
                     pace,
                 )
 

@@ -73,10 +73,8 @@ class Post:
     """The fault that kept the answer from git, if any."""
 
     def __str__(self) -> str:
-        return (
-            f"POST to node-{self.node}{f' ({self.dropped})' * bool(self.dropped)}: "
-            f"{self.answer or 'no answer'}"
-        )
+        dropped = f" ({self.dropped})" if self.dropped else ""
+        return f"POST to node-{self.node}{dropped}: {self.answer or 'no answer'}"
 
 
 @dataclass(frozen=True, slots=True)

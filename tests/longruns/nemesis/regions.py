@@ -41,7 +41,10 @@ async def _cut(scene: Scene, *, to_home: bool, from_home: bool) -> int:
             homeward, outward = (
                 (Way.THERE, Way.BACK) if link.asker in network.far else (Way.BACK, Way.THERE)
             )
-            link.cut(*[homeward] * to_home, *[outward] * from_home)
+            directions = [homeward] if to_home else []
+            if from_home:
+                directions.append(outward)
+            link.cut(*directions)
         await scene.hold(*CUT_S)
         if scene.rng.random() < 0.5:
             for link in links:

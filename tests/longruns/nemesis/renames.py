@@ -35,9 +35,10 @@ UNKNOWN_RENAMES_MAX = 6
 """A pair of repositories is also retired after this many renames with unknown outcomes, as each
 doubles the checker's work."""
 CROWD_PAUSE_S = (1.0, 2.5)
-CROWD_ROUNDS, CROWD_ROUNDS_MAX = 2, 10
-"""The number of refs that each client creates and deletes in a burst.
-The maximum applies while a node kill is pending."""
+CROWD_ROUNDS = 2
+"""The number of refs that each client creates and deletes in a burst."""
+CROWD_ROUNDS_MAX = 10
+"""The limit on that number while a node kill is pending."""
 GIT_PAUSE_S = (0.2, 0.8)
 
 
@@ -57,7 +58,8 @@ class Family:
     unknown_renames: int = 0
 
     def __post_init__(self) -> None:
-        self.used, self.held = list(self.ids), {each: each for each in self.ids}
+        self.used = list(self.ids)
+        self.held = {each: each for each in self.ids}
 
     @property
     def names(self) -> tuple[str, ...]:
@@ -89,7 +91,10 @@ class Renames:
 
     async def live(self, until: asyncio.Event, pace: float, git_clients: list[GitClient]) -> None:
         async with self._client("founder") as founder:
-            while not until.is_set() and (family := await self._found(founder, until)):
+            while not until.is_set():
+                family = await self._found(founder, until)
+                if not family:
+                    break
                 self.families.append(family)
                 async with asyncio.TaskGroup() as group:
                     for number in range(RENAMERS):
@@ -273,9 +278,10 @@ class Renames:
         give_up_at = time.monotonic() + PATIENCE_S
         async with self._client("last") as client:
             for family in self.families:
-                while (
-                    problem := await self._unsettled(client, family)
-                ) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+                while True:
+                    problem = await self._unsettled(client, family)
+                    if not problem or time.monotonic() >= give_up_at:
+                        break
                     await asyncio.sleep(1.0)
                 problems += [problem] if problem else []
                 final |= family.held

@@ -330,7 +330,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
         _judge_renames(summary, cluster, recorder)
     if grants:
         found = grants.judge(options.folder / "grants.json")
-        summary.grants, summary.revocation_s = dict(found.counts), round(found.stale_s, 2)
+        summary.grants = dict(found.counts)
+        summary.revocation_s = round(found.stale_s, 2)
         summary.bad += found.bad[:20]
     if cluster.regions:
         _judge_regions(summary, cluster, recorder, seen)

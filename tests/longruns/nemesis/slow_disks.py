@@ -10,9 +10,10 @@ from tests.support.cluster import slow_syncs
 DELAYS_S = (0.1, 0.1, 0.17, 0.17, 0.3, 0.3, 0.7, 1.5, 3.0)
 STEP_S = (3.0, 8.0)
 """How long the nodes keep one delay."""
-SLOW_S, ALONE_S = (5.0, 15.0), (30.0, 40.0)
-"""How long the disks are slow.
-Without other faults, this includes the time in which earlier ones still excuse a refusal."""
+SLOW_S = (5.0, 15.0)
+"""How long the disks are slow."""
+ALONE_S = (30.0, 40.0)
+"""The same without other faults. It includes the time in which earlier ones excuse a refusal."""
 
 
 async def slow_disks(scene: Scene) -> int:

@@ -173,9 +173,8 @@ class Person:
             return await client.create(node, repository.name)
         draw = rng.random()
         if repository.churns and draw < 0.10:
-            return await (client.delete if rng.random() < 0.7 else client.create)(
-                node, repository.name
-            )
+            action = client.delete if rng.random() < 0.7 else client.create
+            return await action(node, repository.name)
         if draw < 0.40:
             return await client.read(node, repository.name, raw=rng.random() < 0.5)
         if draw < 0.50:

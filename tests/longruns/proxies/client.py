@@ -15,7 +15,8 @@ from tests.support.cluster.harness import Ran, git
 
 PROTECTED = "refs/heads/protected"
 SHARED = "refs/heads/shared"
-LARGE_EVERY, LARGE_BYTES = 10, 1100 * 1024
+LARGE_EVERY = 10
+LARGE_BYTES = 1100 * 1024
 """Git streams a push of this size, and nginx refuses it by default."""
 CUT_EVERY = 3
 PAUSE_S = 0.4

@@ -101,7 +101,8 @@ def traefik(site: Site, folder: Path, *, manual: bool) -> list[str]:
         (sentence,) = re.findall(r"Traefik needs .*?\.\s", DEPLOY.read_text(), re.DOTALL)
         of_service, of_entry = map(tomllib.loads, re.findall("`(.*?)`", sentence))
         balancer |= of_service
-        entry["transport"], router["tls"] = of_entry, {}
+        entry["transport"] = of_entry
+        router["tls"] = {}
         routes["tls"] = {
             "certificates": [
                 {"certFile": f"{site.keys}/cert.pem", "keyFile": f"{site.keys}/tls.pem"}

@@ -29,7 +29,11 @@ class _Carrier(BaseRequestHandler):
         link = self.server
         client = self.request
         with suppress(OSError), socket.create_connection(("127.0.0.1", link.to)) as proxy:
-            while data := (side := select.select([client, proxy], [], [])[0][0]).recv(65536):
+            while True:
+                side = select.select([client, proxy], [], [])[0][0]
+                data = side.recv(65536)
+                if not data:
+                    break
                 if side is proxy and link.armed and b"x-git-receive-pack-result" in data:
                     link.armed = False
                     link.cuts = link.cuts + 1

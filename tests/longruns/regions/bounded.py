@@ -152,9 +152,8 @@ class _Run:
 
     def _shown_offset_s(self, node: ClusterNode) -> float:
         with suppress(NodeSilent, KeyError):
-            shown = request(node.url, "GET", "/health", headers=self.cluster.headers).body[
-                "timestamp"
-            ]
+            health = request(node.url, "GET", "/health", headers=self.cluster.headers).body
+            shown = health["timestamp"]
             return (datetime.fromisoformat(shown) - datetime.now(UTC)).total_seconds()
         return 0.0
 

@@ -248,7 +248,8 @@ class Damages:
                 each for each in self.reports()[before:] if each["repository"] == name.lower()
             ]
             if reports and not reports[-1]["problem"]:
-                damage.outcome, damage.found = "repaired", reports[-1]["found"]
+                damage.outcome = "repaired"
+                damage.found = reports[-1]["found"]
                 # An earlier request may have found the damage.
                 met_at = min(first.began, reports[0]["found_at_ms"] / 1000)
                 damage.repaired_s = round(reports[-1]["ended_at_ms"] / 1000 - met_at, 3)
@@ -342,10 +343,9 @@ class Damages:
                 return state if state["run"] >= run and not state["running"] else None
 
             state = wait(looked, 120, f"node-{node} has looked", 0.2)
-            wrong += [
-                f"node-{node}: {report['found']}"
-                for report in state["reports"][before - state["found"] :]
-            ] * (state["found"] > before)
+            if state["found"] > before:
+                new_reports = state["reports"][before - state["found"] :]
+                wrong += [f"node-{node}: {report['found']}" for report in new_reports]
         for name in self.names:
             self.cluster.agree(name, timeout_s=30)
             said = git(
@@ -438,19 +438,15 @@ def run(
 
 def flaws(result: dict[str, Any]) -> list[str]:
     """Returns the reasons why the run failed, if any."""
-    return [
-        *(f"late: {damage}" for damage in result["late"]),
-        *(
-            f"failed, though begun after the damage: {asked}"
-            for asked in result["failed_begun_after"]
-        ),
-        *(
-            [f"{len(result['failed_under_way'])} failed under way"]
-            * (len(result["failed_under_way"]) > result["damages"])
-        ),
-        *result["wrong"],
-        *(["nothing was damaged"] * (not result["outcomes"].get("repaired"))),
-    ]
+    found = [f"late: {damage}" for damage in result["late"]]
+    for asked in result["failed_begun_after"]:
+        found.append(f"failed, though begun after the damage: {asked}")
+    if len(result["failed_under_way"]) > result["damages"]:
+        found.append(f"{len(result['failed_under_way'])} failed under way")
+    found += result["wrong"]
+    if not result["outcomes"].get("repaired"):
+        found.append("nothing was damaged")
+    return found
 
 
 def main() -> int:

@@ -189,7 +189,8 @@ class Flips:
     def _file(self, node: int, kind: str, path: Path) -> Flip:
         """Flips a byte in a file while the node is serving."""
         # Count first: the node may detect the flip before our scrub.
-        before, found = self.view(node), self.found(node)
+        before = self.view(node)
+        found = self.found(node)
         flip = self.flip(node, kind, path)
         changed = self.view(node) != before
         reports = self.scrub(node, found)

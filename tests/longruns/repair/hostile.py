@@ -163,11 +163,10 @@ def flaws(result: dict[str, Any]) -> list[str]:
     """Returns the reasons why the run failed, if any."""
     kinds = ("absent", "broken", "standing_on_nothing", "hanging_up")
     looks = sum(result["looks"].values())
-    return [
-        *(f"{kind} never struck" for kind in kinds if not result["struck"].get(kind)),
-        *([f"{looks} looks at everything"] * (looks > LOOKS_MAX)),
-        *(f"repaired: {repair}" for repair in result["repairs"]),
-    ]
+    found = [f"{kind} never struck" for kind in kinds if not result["struck"].get(kind)]
+    if looks > LOOKS_MAX:
+        found.append(f"{looks} looks at everything")
+    return found + [f"repaired: {repair}" for repair in result["repairs"]]
 
 
 def main() -> int:

@@ -28,7 +28,8 @@ def add_owner(kind, name, number, *, admin=False):
             e.model.tokens[token] = Token(number, "all")
 
     token = f"first-{number}" if kind == "user" else ""
-    return Edit((kind, "add", name, *["--admin"] * admin), effect, OPERATOR, token)
+    flags = ["--admin"] if admin else []
+    return Edit((kind, "add", name, *flags), effect, OPERATOR, token)
 
 
 def rename_owner(kind, old, new):
@@ -98,7 +99,8 @@ def link(name, subject, *, add):
             each: holder for each, holder in logins.items() if add or holder != account
         } | {subject: account}
 
-    return Edit(("user", "link", name, "corp", subject, *["--add"] * add), effect)
+    flags = ["--add"] if add else []
+    return Edit(("user", "link", name, "corp", subject, *flags), effect)
 
 
 def unlink(name, subject=None):
@@ -189,11 +191,8 @@ def protect(target, pattern, *, status=False, strict=None, **lists):
         changes |= {} if strict is None else {"strict": strict}
         rules[pattern] = rules.get(pattern, Rule())._replace(**changes)
 
-    options = ["--status", CONTEXT] * status + {
-        None: [],
-        True: ["--strict"],
-        False: ["--no-strict"],
-    }[strict]
+    options = ["--status", CONTEXT] if status else []
+    options += {None: [], True: ["--strict"], False: ["--no-strict"]}[strict]
     for field, names in lists.items():
         option = "reporter" if field == "reporters" else field
         options += [word for name in names for word in (f"--{option}", name)] or [f"--no-{option}"]
@@ -241,12 +240,14 @@ def fork_as_member(parent, name, number):
 
 def rename_repository(old, new, *, keep_access=False):
     def effect(e, keep_access=keep_access):
-        repository = e.model[number := e.find(old)]
+        number = e.find(old)
+        repository = e.model[number]
         e.require_admin(repository.owner)
         _move(e, number, new, keep_access)
 
+    flags = ["--keep-access"] if keep_access else []
     return Edit(
-        ("repo", "rename", old, new, *["--keep-access"] * keep_access),
+        ("repo", "rename", old, new, *flags),
         effect,
         move=partial(effect, keep_access=True),
     )
@@ -258,7 +259,8 @@ def delete(name, *, permanent=False):
         if permanent:
             e.model.drop_tokens(e.model.names[name])
 
-    return Edit(("repo", "delete", name, "--yes", *["--permanent"] * permanent), effect)
+    flags = ["--permanent"] if permanent else []
+    return Edit(("repo", "delete", name, "--yes", *flags), effect)
 
 
 def undelete(words, number, new):

@@ -52,7 +52,9 @@ def depart(kind, action, name, *, revoke=False, successor=""):
             ]
             require(not orphans, f"after the hand-over, {orphans} have no admin")
 
-    options = *["--revoke"] * revoke, *["--hand-over", successor] * bool(successor)
+    options = ("--revoke",) if revoke else ()
+    if successor:
+        options += ("--hand-over", successor)
     return Edit((kind, action, name, "--yes", *options), effect, OPERATOR)
 
 
@@ -132,9 +134,8 @@ def _lacks_pusher(model, record, pattern):
         for each in model.having()
         if record in (each, model[each].owner)
     ]
-    scopes += [(record, [(record, *each) for each in model[record].rules.items()])] * (
-        record in model.owners
-    )
+    if record in model.owners:
+        scopes.append((record, [(record, *each) for each in model[record].rules.items()]))
 
     def is_pusher(account, target, lists):
         caller = Caller(account, ADMIN)

@@ -96,12 +96,11 @@ def perform(s, *edits):
     shown = s.shown()
     possible = []
     problems = []
-    variants = product(
-        *(
-            [edit, *[edit._replace(effect=edit.alternative)] * bool(edit.alternative)]
-            for edit in edits
-        )
-    )
+    choices = [
+        [edit, edit._replace(effect=edit.alternative)] if edit.alternative else [edit]
+        for edit in edits
+    ]
+    variants = product(*choices)
     for order in (
         order for each in variants for order in permutations(zip(each, results, strict=True))
     ):
@@ -216,9 +215,8 @@ def _outcome(model, edit, result):
                 f"{edit.by} may run {' '.join(edit.words)}, but it failed: {result.err.strip()}"
             )
         return model
-    if not editing and not (
-        (unchecked := _applied(model, edit, OPERATOR)) and unchecked.model == model
-    ):
+    unchecked = None if editing else _applied(model, edit, OPERATOR)
+    if not editing and not (unchecked and unchecked.model == model):
         raise Violation(
             f"{edit.by} ran {' '.join(edit.words)} with exit code 0, but it must be refused"
         )

@@ -33,8 +33,10 @@ TAG = "refs/tags/v1"
 REFS = MAIN, RELEASE, BOT, TAG
 KINDS = "read", "push", "force-push", "delete", "report", "administer"
 REFUSALS = 401, 403, 404
-CHANGED, UNCHANGED = 3, 1
-"""How many decisions of either sort are tested after a step."""
+CHANGED = 3
+"""How many changed decisions are tested after a step."""
+UNCHANGED = 1
+"""How many unchanged decisions are tested after a step."""
 
 
 def situation_of(kind, is_allowed):
@@ -52,9 +54,8 @@ def sample(s, before):
             was_allowed = request.repository in before.repositories and allows(
                 before, credential, request
             )
-            (unchanged if is_allowed == was_allowed else changed)[
-                kind_of(model, request), is_allowed
-            ].append((credential, request))
+            decisions = unchanged if is_allowed == was_allowed else changed
+            decisions[kind_of(model, request), is_allowed].append((credential, request))
     for found, count in (changed, CHANGED), (unchanged, UNCHANGED + max(0, 2 - len(changed))):
         rarest = sorted(found, key=lambda key: (key in s.probed, s.rng.random()))
         for key in rarest[:count]:
@@ -111,7 +112,8 @@ def send(s, credential, request, state=""):
     name = s.name(request.repository)
     repository = s.model[request.repository]
     ref = request.ref
-    headers = {"Authorization": f"Bearer {secret}" if (secret := s.secret_of(credential)) else None}
+    secret = s.secret_of(credential)
+    headers = {"Authorization": f"Bearer {secret}" if secret else None}
     if request.action == "read":
         answer = s.send("GET", f"/{name}.git/info/refs?service=git-upload-pack", headers=headers)
     elif request.action == "administer":

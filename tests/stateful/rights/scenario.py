@@ -52,7 +52,8 @@ class RightsScenario(Scenario):
         for account in accounts:
             name = model[account].name
             label = f"token-{next(self.numbers)}"
-            model.tokens[label], self.secrets[label] = Token(account, "all"), f"gqt_{label}"
+            model.tokens[label] = Token(account, "all")
+            self.secrets[label] = f"gqt_{label}"
             patch[name] = {
                 "kind": "user",
                 "tokens": {label: {"sha256": sha256_of(self.secrets[label]), "may": "all"}},
@@ -67,7 +68,8 @@ class RightsScenario(Scenario):
         self.must("PATCH", "/access", patch)
         for owner, name in ("acme", "web"), ("bob", "lib"):
             self.must("POST", "/repos", {"repo_id": f"{owner}/{name}", "from": TEMPLATE})
-            model.repositories[number := next(self.numbers)] = Repository(
+            number = next(self.numbers)
+            model.repositories[number] = Repository(
                 model.names[owner], name, refs=dict(TEMPLATE_REFS)
             )
             model.register(number)
@@ -87,7 +89,8 @@ class RightsScenario(Scenario):
             )
 
     def _add(self, name, kind):
-        self.model.owners[number := next(self.numbers)] = Owner(name, kind)
+        number = next(self.numbers)
+        self.model.owners[number] = Owner(name, kind)
         self.model.register(number)
         return number
 

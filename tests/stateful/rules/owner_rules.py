@@ -11,16 +11,19 @@ from tests.stateful.scenario import NoEffect, require
 
 @rule(1)
 def require_a_status_for_a_group(s):
-    owner = f"ruled-{(number := next(s.numbers))}"
+    number = next(s.numbers)
+    owner = f"ruled-{number}"
     s.must("PATCH", "/access", {owner: {"kind": "group", "protect": settings.RULES}})
-    s.must("POST", "/repos", {"repo_id": (name := f"{owner}/own")})
+    name = f"{owner}/own"
+    s.must("POST", "/repos", {"repo_id": name})
     s.model.live[name] = Repository(number, {number})
     s.focus = name
     commit = refs.push_commit(s)
     if s.chance(0.5):
         s.cluster.must("group", "rename", owner, f"{owner}-new")
         s.focus = f"{owner}-new/own"
-        s.model.live[s.focus], name = s.model.live.pop(name), s.focus
+        s.model.live[s.focus] = s.model.live.pop(name)
+        name = s.focus
     _refused(s, name, STABLE, commit)
     statuses.post_status(s, commit, "build", states=["success"])
     refs.push(s, name, STABLE, commit)

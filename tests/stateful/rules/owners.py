@@ -16,7 +16,8 @@ def rename_account(s):
     shared, repository = s.repository()
     if "grants" in repository.settings:
         raise NoEffect
-    old = f"old-{(number := next(s.numbers))}"
+    number = next(s.numbers)
+    old = f"old-{number}"
     new = f"new-{number}"
     s.must("PATCH", "/access", {old: {"kind": "user"}, shared: {"grants": {old: "write"}}})
     token = s.must("POST", "/tokens", {"for": old, "name": "laptop"}).json["token"]
@@ -31,7 +32,8 @@ def rename_account(s):
     result = s.cluster.operate("user", "rename", old, new)
     require(not result.code, f"the rename has failed: {result.err}")
     s.model.live[f"{new}/own"] = Repository(number, {number})
-    repository.settings["grants"], repository.set_at["grants"] = {new: "write"}, time.time()
+    repository.settings["grants"] = {new: "write"}
+    repository.set_at["grants"] = time.time()
     for name in (f"{old}/own", f"{new}/own", shared):
         s.must("GET", f"/repos/{name}", headers={"Authorization": f"Bearer {token}"})
     s.check()

@@ -60,7 +60,8 @@ def rename(s):
 
 @rule(2)
 def delete(s, name=None):
-    repository = s.model.live[name := name or s.repository()[0]]
+    name = name or s.repository()[0]
+    repository = s.model.live[name]
     s.must("DELETE", f"/repos/{name}")
     hooks = _give_up(s, name)
     if days := s.model.trash_days:
@@ -77,7 +78,8 @@ def delete(s, name=None):
 @rule(1)
 def create_and_delete(s):
     """Puts a repository in the trash, but leaves those alone that the other rules have filled."""
-    s.must("POST", "/repos", {"repo_id": (name := f"acme/brief-{next(s.numbers)}")})
+    name = f"acme/brief-{next(s.numbers)}"
+    s.must("POST", "/repos", {"repo_id": name})
     number = next(s.numbers)
     s.model.live[name] = Repository(number, {number})
     delete(s, name)
@@ -111,13 +113,15 @@ def undelete(s):
 
 @rule(1)
 def purge(s):
-    s.must("DELETE", f"/-/trash/{(key := _kept(s))}")
+    key = _kept(s)
+    s.must("DELETE", f"/-/trash/{key}")
     del s.model.trash[key]
 
 
 @rule(1)
 def set_retention(s):
-    s.must("PATCH", "/-/trash", {"days": (days := s.pick((0, 1, 7, 30, 450)))})
+    days = s.pick((0, 1, 7, 30, 450))
+    s.must("PATCH", "/-/trash", {"days": days})
     s.model.trash_days = days
 
 

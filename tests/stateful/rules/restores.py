@@ -171,10 +171,8 @@ def _restore(s, arguments):
             s.must("DELETE", f"/repos/{name}?permanent=true")
     if "--accounts" in arguments:
         for name, repository in model.live.items():
-            repository.settings, repository.set_at = (
-                records.get(name, {}),
-                dict.fromkeys(LEFT_OUT_AS, time.time()),
-            )
+            repository.settings = records.get(name, {})
+            repository.set_at = dict.fromkeys(LEFT_OUT_AS, time.time())
     if "--only" not in arguments:
         for name, hook in s.backups.saved[report["number"]].hooks.items():
             told = any(each.partition(":")[0] == f"webhook {name}" for each in report["left_out"])
@@ -236,9 +234,8 @@ def _check_settings_kept(s, wanted):
     for name, saved in wanted.items():
         for key, at in saved.set_at.items() if saved.number in present else ():
             now = present[saved.number]
-            is_kept = now.set_at.get(key, 0) >= at or now.settings.get(key) == saved.settings.get(
-                key
-            )
+            is_newer = now.set_at.get(key, 0) >= at
+            is_kept = is_newer or now.settings.get(key) == saved.settings.get(key)
             require(
                 is_kept,
                 f"the restore exited with 0, but the setting {key} of {name} is older "

@@ -61,7 +61,8 @@ def add_hook(s):
 def remove_hook(s):
     if not s.model.hooks:
         s.attempt(add_hook)
-    s.must("DELETE", f"/hooks/{(name := s.pick(s.model.hooks))}")
+    name = s.pick(s.model.hooks)
+    s.must("DELETE", f"/hooks/{name}")
     del s.model.hooks[name]
 
 
@@ -69,10 +70,16 @@ def set_setting(s, name, key, value):
     """``None`` removes the setting."""
     s.must("PATCH", "/access", {name: {key: value}})
     settings = s.model.live[name].settings
-    settings[key], s.model.live[name].set_at[key] = value, time.time()
+    settings[key] = value
+    s.model.live[name].set_at[key] = time.time()
     if value is None:
         del settings[key]
-    other = "internal" if key == "public" else "public" if key == "internal" and value else ""
+    if key == "public":
+        other = "internal"
+    elif key == "internal" and value:
+        other = "public"
+    else:
+        other = ""
     if other:
         settings.pop(other, None)
         s.model.live[name].set_at[other] = time.time()

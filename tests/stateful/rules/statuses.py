@@ -30,7 +30,8 @@ def post_status(s, commit=None, context=None, length=20, states=STATES):
     ).json
     s.require_present(posted["created_at"], f"a new status in {name}")
     statuses = repository.statuses.setdefault(commit, Statuses())
-    statuses.latest[context], statuses.posted_at = (state, body["description"]), time.time()
+    statuses.latest[context] = (state, body["description"])
+    statuses.posted_at = time.time()
     statuses.size_bytes += size_bytes
     statuses.removable.discard(context)
     note_removable(s)

@@ -36,7 +36,8 @@ from tests import ROOT
 COMMAND = [sys.executable, "-P", "-m", "node"]
 REQUEST_BYTES_MAX = 1 << 17
 PROBE_TIMEOUT_S = 60
-PR_SET_MM, PR_SET_MM_MAP = 35, 14
+PR_SET_MM = 35
+PR_SET_MM_MAP = 14
 """The operation of ``prctl`` that tells the kernel where a process keeps its command line and its
 environment."""
 

@@ -156,12 +156,8 @@ async def list_idlers_in_bulk(configs: Sequence[Config], numbers: range) -> None
         writing: asyncio.Future[list[None]] | None = None
         # Overlaps with the write of the previous page.
         while names := list(map(name_of, islice(in_order, BULK_PAGE))):
-            sums = {
-                (tag := ENTRY_PREFIX + name): row_sum(
-                    "refs", ACCESS_REPOSITORY.key, tag, blob, None
-                )
-                for name in names
-            }
+            tags = (ENTRY_PREFIX + name for name in names)
+            sums = {tag: row_sum("refs", ACCESS_REPOSITORY.key, tag, blob, None) for tag in tags}
             checksum = reduce(xor, sums.values())
             total = sum(entry_hash(tag, value) for tag in sums)
             totals = Totals(
@@ -311,7 +307,8 @@ def _certificate(change: Change, voters: VoterSet, keys: Keys | None) -> Certifi
             node, 1, keys[node].sign(blank.statement(kind, 1).encode()) if keys else bytes(64)
         )
 
-    ballot = Ballot(voters.first_round + 1, owner := voters.nodes[0], 0)
+    owner = voters.nodes[0]
+    ballot = Ballot(voters.first_round + 1, owner, 0)
     blank = Certificate(
         change.repository,
         voters.digest,

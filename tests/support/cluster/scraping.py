@@ -10,9 +10,9 @@ from tests.support.waiting import wait
 def scraped(cluster: Cluster, node: int, until: Callable[[Figures], bool]) -> Figures:
     """Scrapes a node until the condition holds. Nodes cache their metrics for a second."""
     url = cluster.metrics_url(node)
-    return wait(
-        lambda: now if until(now := Figures.at(url)) else None,
-        PATIENCE_S,
-        "the metrics show it",
-        0.3,
-    )
+
+    def awaited_figures():
+        now = Figures.at(url)
+        return now if until(now) else None
+
+    return wait(awaited_figures, PATIENCE_S, "the metrics show it", 0.3)

@@ -67,6 +67,5 @@ def slowed(folders: Iterable[Path], delay_s: float) -> Iterator[None]:
 
 def delayed(folders: Iterable[Path]) -> int:
     """Counts the syncs below these folders that have been delayed so far."""
-    return sum(
-        path.stat().st_size for folder in folders if (path := folder / "sync-count").exists()
-    )
+    paths = (folder / "sync-count" for folder in folders)
+    return sum(path.stat().st_size for path in paths if path.exists())

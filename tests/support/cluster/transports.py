@@ -273,7 +273,10 @@ async def seen(
     letters and requeued messages appear shortly after the broker has delivered the original."""
     loop = asyncio.get_running_loop()
     end = loop.time() + PATIENCE_S
-    while not enough(found := await asyncio.to_thread(broker.look, queue)):
+    while True:
+        found = await asyncio.to_thread(broker.look, queue)
+        if enough(found):
+            break
         assert loop.time() < end, (
             f"not within {PATIENCE_S} s, in {queue}: {[each['routing_key'] for each in found]}"
         )

@@ -82,9 +82,12 @@ class AccessNode(Server):
 
     def _who(self, secret: str) -> dict[str, Any]:
         held = self.state.token(sha256_of(secret))
-        name = (
-            f"{held.holder}/{held.name}" if held else "operator/node-1" if secret else "anonymous"
-        )
+        if held:
+            name = f"{held.holder}/{held.name}"
+        elif secret:
+            name = "operator/node-1"
+        else:
+            name = "anonymous"
         return {
             "access": "tokens",
             "name": name,

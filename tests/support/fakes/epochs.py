@@ -39,7 +39,8 @@ class MemoryEpochs:
         self._drop = drop
 
     def copy_to(self, other: "MemoryEpochs") -> None:
-        other.epoch, other.member_record = self.epoch, self.member_record
+        other.epoch = self.epoch
+        other.member_record = self.member_record
         other.seen = dict(self.seen)
         other._enrolled = dict(self._enrolled)
         other.unrestored = set(self.unrestored)

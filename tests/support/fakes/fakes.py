@@ -311,7 +311,8 @@ class FakePeers:
 
     async def show_voucher(self, to: NodeId, voucher: bytes) -> bytes:
         place = await self._network.carry(self._me, to, voucher)
-        if place.voucher is None or (answer := await place.voucher(voucher)) is None:
+        answer = None if place.voucher is None else await place.voucher(voucher)
+        if answer is None:
             raise PeerUnreachable(f"{to} refused the voucher")
         await self._network.carry(to, self._me, answer)
         return answer
@@ -637,11 +638,11 @@ class FakeObjects:
         listed = {each.pack.sha256 for each in register.packs.values()}
         for name in [name for name in self.repositories if name.lower() == register.repository]:
             old = self.repositories.pop(name)
-            if name == register.name and (
-                kept := {key: pack for key, pack in old.packs.items() if key in listed}
-            ):
-                self.repositories[name] = old
-                old.packs = kept
+            if name == register.name:
+                kept = {key: pack for key, pack in old.packs.items() if key in listed}
+                if kept:
+                    self.repositories[name] = old
+                    old.packs = kept
 
     def _add(
         self, after: Register, wanted: Sequence[PackRef], packs: Sequence[InlinePack]

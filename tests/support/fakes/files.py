@@ -36,7 +36,8 @@ class MemoryFiles:
 
     @contextmanager
     def kept(self, files: Collection[LargeFile]) -> Iterator[None]:
-        self._kept += (names := Counter(file.sha256 for file in files))
+        names = Counter(file.sha256 for file in files)
+        self._kept += names
         try:
             yield
         finally:

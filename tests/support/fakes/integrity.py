@@ -42,9 +42,8 @@ class MemoryIntegrity:
         Rewriting the file clears the message."""
 
     async def keys(self, after: str, limit: int) -> Sequence[RepoId]:
-        return [repository for repository in sorted(self._journal._rows) if repository > after][
-            :limit
-        ]
+        later = [repository for repository in sorted(self._journal._rows) if repository > after]
+        return later[:limit]
 
     async def marked(self, limit: int) -> Sequence[RepoId]:
         return [

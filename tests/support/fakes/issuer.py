@@ -21,13 +21,12 @@ KEY = rsa.generate_private_key(65537, 2048)
 
 def jwk(key: Any, key_id: str | None, **more: Any) -> dict[str, Any]:
     """Returns the public key as a JWK."""
-    name = (
-        "RS256"
-        if isinstance(key, rsa.RSAPrivateKey)
-        else "ES256"
-        if isinstance(key, ec.EllipticCurvePrivateKey)
-        else "EdDSA"
-    )
+    if isinstance(key, rsa.RSAPrivateKey):
+        name = "RS256"
+    elif isinstance(key, ec.EllipticCurvePrivateKey):
+        name = "ES256"
+    else:
+        name = "EdDSA"
     public = jwt.get_algorithm_by_name(name).to_jwk(key.public_key(), as_dict=True)
     return {**public, **({"kid": key_id} if key_id else {}), "use": "sig", **more}
 

@@ -331,9 +331,8 @@ class MemoryJournal:
         return (self._rows.get(repository) or Row()).skipped
 
     async def with_skipped(self, after: str, limit: int) -> Sequence[RepoId]:
-        return [name for name, row in sorted(self._rows.items()) if row.skipped and name > after][
-            :limit
-        ]
+        skipped = [name for name, row in sorted(self._rows.items()) if row.skipped and name > after]
+        return skipped[:limit]
 
     async def fill_history(self, repository: RepoId, entries: Sequence[HistoryEntry]) -> None:
         await self._turn()
@@ -515,11 +514,12 @@ class MemoryJournal:
         """Lets other tasks run, as a real write would.
         Then waits for any slow writes, so that they do not finish early."""
         await asyncio.sleep(0)
-        while self.write_s and (
-            slow := [
+        while self.write_s:
+            slow = [
                 write.future for write in self._queue if not write.later and not write.future.done()
             ]
-        ):
+            if not slow:
+                break
             await asyncio.wait(slow)
         self._work_off()
         if self.failure is not None:
@@ -591,7 +591,8 @@ class MemoryJournal:
     def _keep_certificate(self, certificate: Certificate) -> None:
         row = self._rows.get(certificate.repository)
         position = certificate.position
-        if row is None or (entry := row.history.get(position.version)) is None:
+        entry = None if row is None else row.history.get(position.version)
+        if entry is None:
             return
         if entry.certificate is None and entry.change.position == position:
             row.history[position.version] = replace(entry, certificate=certificate)

@@ -65,7 +65,8 @@ async def swept(cluster: InProcessCluster) -> set[str]:
     found = []
     for box in (cluster[node] for node in cluster.nodes if cluster[node].up):
         await cluster.read(box.node)
-        replica, folder = await box.replica(), box.store.path(str(NAME))
+        replica = await box.replica()
+        folder = box.store.path(str(NAME))
 
         def done(it: Any = replica, folder: Path = folder) -> bool:
             return not it.register.marked_packs and pack_files(folder) == files_of(it.register)

@@ -177,9 +177,8 @@ class _Recorded:
     def call(self, method: str, *args: Any, **kwargs: Any) -> Any:
         self._node.asked[method] = kwargs
         self._node._note(method)
-        return getattr(getattr(self._node.cluster[A].service, self._service), method)(
-            *args, **kwargs
-        )
+        service = getattr(self._node.cluster[A].service, self._service)
+        return getattr(service, method)(*args, **kwargs)
 
 
 @asynccontextmanager

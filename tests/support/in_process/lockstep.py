@@ -62,10 +62,8 @@ async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[In
                 )
                 stack.push_async_callback(box.journal.close)
                 box.journal._writer._wake.await_writer()
-                box.store, box.stamp = (
-                    DiskObjects(data, GitLimits(free_bytes_min=0)),
-                    AccessStampFile(data),
-                )
+                box.store = DiskObjects(data, GitLimits(free_bytes_min=0))
+                box.stamp = AccessStampFile(data)
             yield await stack.enter_async_context(cluster)
 
 

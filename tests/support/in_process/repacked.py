@@ -41,7 +41,8 @@ def replacing(before: Register, joined: PackRef, *replaced: PackRef) -> Change:
 async def all_repacked(objects: DiskObjects, before: Register) -> Register:
     packs = before.needs(0).packs
     change = replacing(before, await objects.repacker.join(str(NAME), packs), *packs)
-    await objects.apply((change,), after := before.applied(change), ())
+    after = before.applied(change)
+    await objects.apply((change,), after, ())
     return after
 
 

@@ -275,7 +275,8 @@ class Box:
             self.node, runtime.serving.on_question, runtime.serving.on_download, epochs
         )
         place = cluster.network.places[self.node]
-        place.senders, place.voucher = nodes, runtime.serving.on_voucher
+        place.senders = nodes
+        place.voucher = runtime.serving.on_voucher
         await runtime.start()
 
     def release(self) -> Runtime:
@@ -302,7 +303,8 @@ class Box:
     def wipe(self) -> None:
         """Erases the disk, so that the node next starts with no data."""
         self._disks += 1
-        self.data, self.index_folder = MemoryFolder(), MemoryIndexFolder()
+        self.data = MemoryFolder()
+        self.index_folder = MemoryIndexFolder()
         self.journal = MemoryJournal(
             self.node, journal=f"journal-of-{self.node}-disk-{self._disks}"
         )
@@ -388,7 +390,8 @@ class InProcessCluster:
         self.signers[node] = Keyring(
             node, key, {each.id: each.public_keys for each in self.config(node).members}
         )
-        self.nodes, self.boxes[node] = (*self.nodes, node), Box(self, node)
+        self.boxes[node] = Box(self, node)
+        self.nodes = (*self.nodes, node)
         await self[node].start()
         return node, record
 

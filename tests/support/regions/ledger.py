@@ -61,9 +61,10 @@ class Ledger:
         Returns any remaining problem."""
         give_up_at = time.monotonic() + timeout_s
         async with GitSession(self.headers) as session:
-            while (
-                wrong := await self._difference(session, home_url, far_url)
-            ) and time.monotonic() < give_up_at:  # noqa: ASYNC110
+            while True:
+                wrong = await self._difference(session, home_url, far_url)
+                if not wrong or time.monotonic() >= give_up_at:
+                    break
                 await asyncio.sleep(0.5)
         return [f"{self.repository}: {wrong}"] if wrong else []
 

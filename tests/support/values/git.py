@@ -24,9 +24,10 @@ MAIN = RefName("refs/heads/main")
 VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
 
-MEDIUM_BYTES, LARGE_BYTES = TINY_PACK_BYTES_MAX + 36_000, INLINE_PACK_BYTES_MAX + 10_000
-"""Sizes of incompressible test files.
-At cluster level 3 and above, a medium file fits in a ``Prepare``, unlike a large one."""
+MEDIUM_BYTES = TINY_PACK_BYTES_MAX + 36_000
+"""The size of an incompressible file that fits in a ``Prepare`` at cluster level 3 and above."""
+LARGE_BYTES = INLINE_PACK_BYTES_MAX + 10_000
+"""The size of an incompressible file that does not fit in a ``Prepare``."""
 
 _numbers = count(1)
 

@@ -7,8 +7,10 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-COMMITS, TAGS = 7000, 176
-"""About the size of Starlette's history."""
+COMMITS = 7000
+"""About as many commits as Starlette has."""
+TAGS = 176
+"""About as many tags as Starlette has."""
 
 
 def long_history(folder: Path) -> Path:

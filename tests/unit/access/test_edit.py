@@ -254,15 +254,13 @@ def test_a_request_can_change_only_a_limited_amount_of_data() -> None:
 
 def test_an_edit_does_not_change_the_recorded_creator_of_an_existing_job() -> None:
     job = {"issuer": "github", "sub": "repo:octo/web"}
-    first = stamped(WORLD, edited(WORLD, {"acme/web": {"jobs": {"ci": job}}}), "bob/laptop")[
-        "acme/web"
-    ]
+    changed = edited(WORLD, {"acme/web": {"jobs": {"ci": job}}})
+    first = stamped(WORLD, changed, "bob/laptop")["acme/web"]
     assert isinstance(first, RepositoryRecord)
     assert first.jobs["ci"].by == "bob/laptop"
     world = WORLD.updated({tag_of("acme/web"): encode(first)})
-    second = stamped(world, edited(world, {"acme/web": {"jobs": {"more": job}}}), "ada/first")[
-        "acme/web"
-    ]
+    changed = edited(world, {"acme/web": {"jobs": {"more": job}}})
+    second = stamped(world, changed, "ada/first")["acme/web"]
     assert isinstance(second, RepositoryRecord)
     assert {name: each.by for name, each in second.jobs.items()} == {
         "ci": "bob/laptop",

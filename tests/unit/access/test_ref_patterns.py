@@ -44,11 +44,13 @@ def test_matching_and_overlap_checks_agree_with_a_regular_expression() -> None:
     matched = {}
     for pieces in product(("a", "b/", "*a", "*/", "/**/"), ("", "*b", "/**/a"), ("", "a", "*")):
         pattern = "".join(pieces)
-        naive = re.sub(
-            r"\*\*/|\*$|\*",
-            lambda m: "(.*/)?" if m[0] == "**/" else ".*" if m.end() == len(m.string) else "[^/]*",
-            pattern,
-        )
+
+        def translate(wildcard):
+            if wildcard[0] == "**/":
+                return "(.*/)?"
+            return ".*" if wildcard.end() == len(wildcard.string) else "[^/]*"
+
+        naive = re.sub(r"\*\*/|\*$|\*", translate, pattern)
         found = lookup({HEADS + pattern: "yes"})
         matched[pattern] = {name for name in names if found(HEADS + name)}
         assert matched[pattern] == set(filter(re.compile(naive).fullmatch, names)), pattern

@@ -294,9 +294,9 @@ def test_the_access_list_of_a_repository_agrees_with_the_slow_model(
     told = {who: str(may) for _, (who, may, _) in roles_of(access(world), RepoId(repository), NOW)}
     for account in ACCOUNTS:
         active = account in world and not world[account]["disabled"]
-        assert told.get(
-            account, told.get("everybody", told.get("all", "none")) if active else "none"
-        ) == (role(world, account, repository) if active else "none")
+        default = told.get("everybody", told.get("all", "none")) if active else "none"
+        expected = role(world, account, repository) if active else "none"
+        assert told.get(account, default) == expected
 
 
 def lesser(world: World) -> Iterator[World]:

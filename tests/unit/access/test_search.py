@@ -45,9 +45,8 @@ def test_a_query_does_not_match_other_parts_of_words_or_of_topics(query: str) ->
     assert not Search.parse(query).matches("acme/shop", RECORD)
 
 
-_WORDS = st.lists(st.sampled_from(["go", "deploy", "deployment", "ü", "x1"]), max_size=3).map(
-    " ".join
-)
+_WORD = st.sampled_from(["go", "deploy", "deployment", "ü", "x1"])
+_WORDS = st.lists(_WORD, max_size=3).map(" ".join)
 _RECORDS = st.dictionaries(
     st.sampled_from(
         [f"{owner}/{name}" for owner in ("acme", "acme-x", "ada", "bob") for name in "ab"]
@@ -107,8 +106,12 @@ def test_the_rarest_word_bounds_the_work(monkeypatch: pytest.MonkeyPatch) -> Non
     read = []
     reach = Reach.of(access, "ada")
     terms = access.index.terms
-    monkeypatch.setattr(
-        access.index, "terms", lambda *given: read.extend(page := terms(*given)) or page
-    )
+
+    def recorded_terms(*given):
+        page = terms(*given)
+        read.extend(page)
+        return page
+
+    monkeypatch.setattr(access.index, "terms", recorded_terms)
     assert candidates(Search.parse("common rare", DESCRIBED), access, reach) == ["acme/r250"]
     assert 0 < len(read) < 50

@@ -97,9 +97,8 @@ def test_unknown_tokens_and_names_evict_no_record(monkeypatch: pytest.MonkeyPatc
 def test_a_token_secret_can_be_moved_to_another_record() -> None:
     first = access({"bob": user("ada"), "ada": user("bob")})
     second = access({"ada": user("ada"), "bob": user("bob")})
-    assert content(first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))) == content(
-        second
-    )
+    updated = first.updated(blobs({"ada": user("ada"), "bob": user("bob")}))
+    assert content(updated) == content(second)
 
 
 def test_a_state_never_changes() -> None:

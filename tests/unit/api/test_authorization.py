@@ -364,9 +364,10 @@ async def test_listing_private_refs_is_logged_once(service: FakeService, tmp_pat
     fetch = ("POST", "/acme/web.git/git-upload-pack")
     line = ("bob/read", "git-upload-pack", "acme/web")
     typed = {"Content_Type": "application/x-git-upload-pack-request"}
-    assert await logged(
+    lines = await logged(
         service, tmp_path, "bob-read", refs, fetch, Git_Protocol="version=2", **typed
-    ) == [line]
+    )
+    assert lines == [line]
     assert await logged(service, tmp_path, "bob-read", refs) == [line]
     public = refs[0], refs[1].replace("web", "open")
     assert await logged(service, tmp_path, "bob-read", public) == []
@@ -498,6 +499,5 @@ async def test_a_push_warns_if_its_token_expires_within_14_days(
 async def test_readers_of_a_repository_see_its_description(
     service: FakeService, tmp_path: Path
 ) -> None:
-    assert (await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")).json[
-        "about"
-    ] == "The shop"
+    answer = await ask(app_of(service, tmp_path), "GET", "/repos/acme/open")
+    assert answer.json["about"] == "The shop"

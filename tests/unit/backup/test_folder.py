@@ -76,7 +76,8 @@ def test_a_full_disk_at_any_sync_leaves_only_complete_files(
     monkeypatch.setattr(os, "fsync", fsync)
     visible = []
     for number in range(1, 8):
-        left[0], path = number, tmp_path / str(number)
+        left[0] = number
+        path = tmp_path / str(number)
         with pytest.raises(CommandError, match="make room"), writing(path) as folder:
             add(folder, snapshot())
         assert all(map(Folder(path).check, Folder(path).files()))

@@ -15,9 +15,10 @@ def test_successors_are_found_without_reading_the_whole_list_for_each_repository
     ]
     states = {}
     for name in names:
+        once = successor_id(name, name)
         states |= {
             name: "abandoned",
-            (once := successor_id(name, name)): "abandoned",
+            once: "abandoned",
             successor_id(once, once): "live",
         }
     listed = [SimpleNamespace(id=key, name=key, state=state) for key, state in states.items()]

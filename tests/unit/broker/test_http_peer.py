@@ -226,7 +226,8 @@ async def test_a_large_request_is_sent_only_as_fast_as_the_server_reads_it() -> 
 
 async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> None:
     """The server stops reading but does not close the connection."""
-    read, over = 0, asyncio.Event()
+    read = 0
+    over = asyncio.Event()
 
     async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         nonlocal read

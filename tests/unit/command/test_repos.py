@@ -123,9 +123,8 @@ def test_delete_proceeds_after_confirmation(server: Server) -> None:
     server.answer("GET /repos/alice/project/deletion-preview", 404, {})
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     server.answer("DELETE /repos/alice/project", 200, {"deleted": True, **COMMITTED})
-    assert deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)[
-        "deleted"
-    ]
+    result = deletion.delete(server.url, "alice/project", Recorder(as_json=True), lambda _: True)
+    assert result["deleted"]
 
 
 def test_a_missing_repository_is_reported_as_not_found(server: Server) -> None:

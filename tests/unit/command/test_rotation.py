@@ -87,11 +87,8 @@ class Machines:
                 msgspec.structs.replace(nodes.current, nodes={**nodes.current.nodes, **gone})
             )
 
-        return asyncio.run(
-            SharedKeyService(config, nodes, signer, SimpleNamespace(refresh=refresh)).exchange(
-                question
-            )
-        )
+        service = SharedKeyService(config, nodes, signer, SimpleNamespace(refresh=refresh))
+        return asyncio.run(service.exchange(question))
 
     def request(self, url, method, path, *, body, verify):
         number = next(number for number in URLS if URLS[number] == url)
@@ -192,13 +189,15 @@ def test_a_rotation_killed_at_any_write_can_be_continued_on_another_machine(
             try:
                 run(1, command)
             except Killed:
-                killed, keys = True, machines.keys(kind)
+                killed = True
+                keys = machines.keys(kind)
                 assert set.intersection(*map(set, keys)), "one key is valid everywhere"
                 assert machines.all_trust_each_other()
                 if command == "begin" or any(old in each for each in keys):
                     run(2, command)
             (keys,) = set(machines.keys(kind))
-            assert (len(keys), old in keys) == ((1, False) if command == "finish" else (2, True))
+            assert len(keys) == (1 if command == "finish" else 2)
+            assert (old in keys) == (command != "finish")
         assert machines.all_trust_each_other()
         if kind == "ca":
             for folder in machines.folders.values():
@@ -233,7 +232,8 @@ def test_a_rotation_cannot_finish_until_every_node_has_the_new_key(machines, kin
 def test_following_the_advice_of_doctor_repairs_a_node_that_missed_a_rotation(machines, kind):
     machines.down = {1}
     assert machines.run(2, f"{kind} rotate --now --yes") == Exit.UNAVAILABLE
-    machines.down, wanted = set(), machines.keys(kind)[1]
+    machines.down = set()
+    wanted = machines.keys(kind)[1]
     assert machines.run(1, f"{kind} rotate") == Exit.FAILED
     assert "disagree" in machines.said
     machines.follow_doctor()
@@ -242,7 +242,8 @@ def test_following_the_advice_of_doctor_repairs_a_node_that_missed_a_rotation(ma
 
 
 def test_a_removed_machine_never_receives_the_new_key(machines):
-    machines.removed, before = {3}, machines.keys("hook")
+    machines.removed = {3}
+    before = machines.keys("hook")
     assert machines.run(1, "hook rotate") == Exit.OK
     assert {number for number, _, _ in machines.wire} == {1, 2}
     assert machines.keys("hook")[2] == before[2]

@@ -25,7 +25,8 @@ def wait_for(left: Iterable[int]) -> Mock:
         time=Mock(monotonic=count().__next__),
         processes=Mock(),
     ):
-        waiting.wait_serving(Mock(), output := Mock())
+        output = Mock()
+        waiting.wait_serving(Mock(), output)
     return output
 
 

@@ -105,7 +105,8 @@ async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_
             await world.hook("bob/*")
         await world.hook("bob/web", name="web")
         await world.hook("eve/*", by=EVE)
-        world.receiver.status, test = lambda posted: HANGS, world.service.hooks.test
+        world.receiver.status = lambda posted: HANGS
+        test = world.service.hooks.test
         found = await asyncio.gather(
             test(BOB, "h1"), test(BOB, "h2"), test(EVE, "ci"), return_exceptions=True
         )
@@ -177,7 +178,9 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
         # As if the sender had missed the change.
-        access.state, access.refs, access._loaded = old, refs, taken
+        access.state = old
+        access.refs = refs
+        access._loaded = taken
         await world.settle()
         assert not [posted for posted in world.receiver.tried if posted.data["exists"]]
 

@@ -32,7 +32,8 @@ def clock(monkeypatch):
 def fresh(tmp_path, monkeypatch, clock):
     """A machine without gitquorum."""
     umask = os.umask(0o022)
-    yield (made := Machine(tmp_path, monkeypatch))
+    made = Machine(tmp_path, monkeypatch)
+    yield made
     made.stop()
     os.umask(umask)
 

@@ -125,7 +125,8 @@ async def test_heartbeats_reveal_a_missed_push_even_if_the_disk_is_slow(read_s: 
         asked = []
 
         def missed(sender, to, message):
-            asked.extend([to] * isinstance(message, Summaries))
+            if isinstance(message, Summaries):
+                asked.append(to)
             return to == cluster.leaver and isinstance(message, Prepare | Commit)
 
         async def slowly(since, limit, changed=cluster[cluster.first].journal.changed, **options):

@@ -73,12 +73,14 @@ async def test_a_read_sees_a_push_just_acknowledged_at_home_if_it_is_linearizabl
 @simulated
 async def test_a_bounded_read_is_served_locally_only_within_its_staleness_bound():
     async with Regions() as cluster:
-        assert await cluster.main(cluster.replica, first := Bounded(10)) == 1
+        first = Bounded(10)
+        assert await cluster.main(cluster.replica, first) == 1
         assert first.age_s == 0
         cluster.linked = False
         await cluster.advance(2)
         await cluster.settle(5)
-        assert await cluster.main(cluster.replica, later := Bounded(10)) == 1
+        later = Bounded(10)
+        assert await cluster.main(cluster.replica, later) == 1
         assert later.age_s > 5 + cluster.round_trip_s, "B1: it counts from the question"
         for consistency, at_least in ((Bounded(4), 0), (Consistency.LINEARIZABLE, 0)):
             with pytest.raises(ReadUnavailable):

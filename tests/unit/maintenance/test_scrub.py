@@ -212,12 +212,10 @@ async def test_an_alarm_raised_late_in_a_repair_is_not_cleared(
         async def flush() -> None:
             """Triggers an alarm at the last moment before the replica would be readmitted."""
             await plain()
-            if (
-                rows(journal)[KEY].aside
-                and cluster[B].up
-                and (replica := replicas(cluster[B].runtime).peek(KEY))
-            ):
-                replica.alarm("version 2 has two digests", set_aside=True)
+            if rows(journal)[KEY].aside and cluster[B].up:
+                replica = replicas(cluster[B].runtime).peek(KEY)
+                if replica:
+                    replica.alarm("version 2 has two digests", set_aside=True)
 
         monkeypatch.setattr(journal, "flush", flush)
         journal.damaged[KEY, DamagedPart.VALUE, 0] = JournalDamaged(
@@ -620,7 +618,8 @@ async def test_a_failed_full_pass_is_retried_with_backoff() -> None:
             asked.append(after)
             raise StorageError("a test says so")
 
-        keys, integrity.keys = integrity.keys, broken  # type: ignore[method-assign]
+        keys = integrity.keys
+        integrity.keys = broken  # type: ignore[method-assign]
         damage = JournalDamaged(None, DamagedPart.INDEX, "a test says so")
         cluster[B].journal.damaged[None, DamagedPart.INDEX, 0] = damage
         await cluster.settle(300)

@@ -72,9 +72,8 @@ class Machines:
             } == self.at
             assert self.used(node) == self.at
             assert self.cluster[node].runtime.nodes.provisional == {}
-            assert (
-                await self.cluster.push(node, self.tip + 1, *[self.tip] * bool(self.tip))
-            ).position
+            parents = [self.tip] if self.tip else []
+            assert (await self.cluster.push(node, self.tip + 1, *parents)).position
             self.tip += 1
 
 
@@ -139,7 +138,8 @@ async def test_a_copy_that_was_left_at_a_former_address_is_never_taken_for_the_n
         old = await net.probe(A, B, cluster[A].runtime.nodes.records[B])
         await net.move({B: 4002})
         await net.update(A, B)
-        net.left_behind[url(3002)], net.probed = structs.replace(old, nodes_version=100), []
+        net.left_behind[url(3002)] = structs.replace(old, nodes_version=100)
+        net.probed = []
         await cluster[B].crash()
         await cluster.settle(15)
         assert not net.probed, "a node that has a majority does not look for its peers"

@@ -206,10 +206,8 @@ async def test_a_reset_node_joins_only_the_specified_cluster():
     async with InProcessCluster() as cluster:
         await cluster[C].crash()
         cluster[C].wipe()
-        cluster[C].key, cluster[C].data.founding = (
-            MemoryFolder(),
-            FoundingRecord(wanted_id="0" * 16),
-        )
+        cluster[C].key = MemoryFolder()
+        cluster[C].data.founding = FoundingRecord(wanted_id="0" * 16)
         await cluster[C].start()
         await cluster.settle(10)
         assert state(cluster[C]).member_state == "rejoining"

@@ -29,7 +29,8 @@ async def invited(box):
 
 
 async def test_an_invitation_shares_the_keys_with_only_one_machine(tmp_path):
-    (tmp_path / "hooks").write_text(secret := "the key of webhooks")
+    secret = "the key of webhooks"
+    (tmp_path / "hooks").write_text(secret)
     broker = "amqp://node-1:private@127.0.0.1/gitquorum"
     async with InProcessCluster(
         (A,), access="tokens", hook_key=tmp_path / "hooks", sweep_days=30, amqp_url=broker
@@ -160,7 +161,8 @@ def test_a_truncated_invitation_is_refused_with_an_explanation():
 
 
 async def test_a_damaged_node_list_is_ignored(tmp_path):
-    await DiskFolder.of_data(tmp_path).save_nodes(nodes := NodeList(3, {B: RECORD}, (B,)))
+    nodes = NodeList(3, {B: RECORD}, (B,))
+    await DiskFolder.of_data(tmp_path).save_nodes(nodes)
     assert load_nodes(tmp_path) == nodes
     whole = (tmp_path / "nodes.json").read_bytes()
     for damaged in (whole[:50], whole.replace(b'"version":3', b'"version":7')):

@@ -117,7 +117,8 @@ async def test_an_operator_override_writes_the_rejoin_flager_again() -> None:
             finally:
                 told.append("clearing ended")
 
-        epochs.mark_rejoining, epochs.clear_rejoining = marked, cleared  # type: ignore[method-assign, assignment]
+        epochs.mark_rejoining = marked  # type: ignore[method-assign, assignment]
+        epochs.clear_rejoining = cleared  # type: ignore[method-assign, assignment]
         runtime.membership.lose("a test says so")
         await cluster.settle(10)
         assert told == ["marked"]

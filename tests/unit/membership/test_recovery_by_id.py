@@ -47,9 +47,10 @@ async def recover(cluster, key, node=C, accept_loss=True):
     """Performs the same steps as ``repo recover --id``."""
     service = cluster[node].service.recovery
     async with asyncio.timeout(120):
-        while (
-            report := await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)
-        ).state == "copying":  # noqa: ASYNC110
+        while True:
+            report = await service.recover("op", parse(key), accept_loss=accept_loss, by_id=True)
+            if report.state != "copying":
+                break
             await asyncio.sleep(1)
     return report
 
@@ -136,10 +137,11 @@ async def test_recovery_frees_the_name_of_a_repository_that_has_no_content(state
         elif state == "erased":
             committed(await client.delete(key, permanent=True))
         else:
+            candidates = (f"bob/r{n}" for n in range(99))
             key = next(
                 name
-                for n in range(99)
-                if set(cluster[C].runtime.nodes.place(name := f"bob/r{n}")) == {A, B, C}
+                for name in candidates
+                if set(cluster[C].runtime.nodes.place(name)) == {A, B, C}
             )
         await cluster[A].crash()
         await cluster[B].crash()

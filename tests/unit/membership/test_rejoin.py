@@ -373,11 +373,9 @@ async def test_the_process_at_the_nodes_address_keeps_the_identity() -> None:
         await cluster.settle(2)
         await cluster[B].crash()
         clone = InProcessCluster((A, B, C))
-        clone.network, clone.signers, clone.members = (
-            cluster.network,
-            cluster.signers,
-            cluster.members,
-        )
+        clone.network = cluster.network
+        clone.signers = cluster.signers
+        clone.members = cluster.members
         clone.epochs = 100
         clone[B].journal, clone[B].store = cluster[B].copy_disk()
         clone[B].journal.epochs.epoch = type(clone[B].journal.epochs.epoch)(
@@ -406,11 +404,9 @@ async def test_a_copy_at_another_address_never_displaces_the_node_however_often_
         await pushed(cluster, 3)
         await cluster.settle(2)
         clone = InProcessCluster((A, B, C))
-        clone.network, clone.signers, clone.members = (
-            copy(cluster.network),
-            cluster.signers,
-            cluster.members,
-        )
+        clone.network = copy(cluster.network)
+        clone.signers = cluster.signers
+        clone.members = cluster.members
         # Nobody can reach the clone.
         clone.network.places = {peer: cluster.network.places[peer] for peer in (A, C)}
         clone.epochs = 100
@@ -744,7 +740,8 @@ async def test_a_node_stops_answering_and_reports_why_if_its_journal_is_removed(
         await pushed(cluster, 1)
         runtime = cluster[B].runtime
         journal = cluster[B].journal
-        journal.gone, journal.failure = "it was removed", StorageError("it was removed")
+        journal.gone = "it was removed"
+        journal.failure = StorageError("it was removed")
         # The first component to notice the removal raises this.
         with pytest.raises(NotAMember, match="it was removed"):
             await cluster.read(B, consistency=Consistency.LOCAL)

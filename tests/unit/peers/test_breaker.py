@@ -162,9 +162,10 @@ def test_a_recovering_peer_gets_any_number_of_requests(why: str) -> None:
     changes = Changes(suspected=frozenset({C} if why == "the quorum needs it" else ()))
     changes.breakers.answered(C, 0.01, 0.1)
     for _ in range(FAILURES_MAX):
-        changes.breakers.slow(
-            B, 0.0, 0.6
-        ) if why == "it was only slow" else changes.breakers.failed(B, "refused", 0.0, 0.6)
+        if why == "it was only slow":
+            changes.breakers.slow(B, 0.0, 0.6)
+        else:
+            changes.breakers.failed(B, "refused", 0.0, 0.6)
     changes.breakers.answered(B, 0.01, 2.0, ping=True)
     assert "node-2 half-open" in repr(changes.breakers)
     for _ in range(10 * TRIALS_MAX):

@@ -113,7 +113,8 @@ async def test_every_node_knows_the_time_in_a_cluster_of_any_size(count):
 @simulated
 async def test_a_node_that_restarts_in_a_partition_adopts_a_peers_bounds_but_erases_nothing():
     async with Regions() as cluster:
-        cluster.linked, box = False, cluster[cluster.replica]
+        cluster.linked = False
+        box = cluster[cluster.replica]
         await box.crash()
         box.clock.ahead_ms = -500 * DAY_MS
         await box.start()
@@ -153,9 +154,8 @@ async def test_a_deletion_through_a_wrong_clock_stays_in_the_trash_for_the_usual
         await cluster[C].start()
         await cluster.settle(TRASH_ROUND_S + 10)
         assert listing(cluster).state == "trash"
-        assert (listing(cluster).until_ms - cluster[A].clock.wall_ms()) / DAY_MS == pytest.approx(
-            7, abs=0.01
-        )
+        left_ms = listing(cluster).until_ms - cluster[A].clock.wall_ms()
+        assert left_ms / DAY_MS == pytest.approx(7, abs=0.01)
 
 
 # ---------------------------------------------------------------- credentials

@@ -93,9 +93,10 @@ async def test_a_frozen_broker_does_not_accumulate_a_backlog():
         cluster.network.log.clear()
         for _ in range(20):
             await push(cluster)
-        assert sorted(
+        prepared = sorted(
             to for _, to, message in cluster.network.log if isinstance(message, Prepare)
-        ) == [B, C]
+        )
+        assert prepared == [B, C]
 
 
 @simulated

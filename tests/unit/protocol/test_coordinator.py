@@ -78,9 +78,8 @@ def found(record: AcceptorRecord | None = None) -> Harness:
 
 
 def accepted(round_: int, node: NodeId, txn: str | None) -> AcceptorRecord:
-    return AcceptOp(REPOSITORY, ballot(round_, node), BASE, change(txn) if txn else None).on(
-        RECORD
-    )[0]
+    accept = AcceptOp(REPOSITORY, ballot(round_, node), BASE, change(txn) if txn else None)
+    return accept.on(RECORD)[0]
 
 
 def my_change(harness: Harness) -> object:

@@ -100,13 +100,12 @@ def test_tally_agrees_with_a_naive_implementation(
             ayes += 1
         elif node not in no and node not in unreachable:
             open_ += 1
-    expected = (
-        Verdict.WON
-        if ayes >= needed
-        else Verdict.PENDING
-        if ayes + open_ >= needed
-        else Verdict.LOST
-    )
+    if ayes >= needed:
+        expected = Verdict.WON
+    elif ayes + open_ >= needed:
+        expected = Verdict.PENDING
+    else:
+        expected = Verdict.LOST
     assert tally(voters, needed, yes, no, unreachable) is expected
 
 

@@ -78,10 +78,12 @@ def test_repacking_stays_efficient_over_ten_thousand_pushes() -> None:
         size = chance.choice((2000, 2000, 2000, 5000, 300_000))
         held = [*held, *packs(size, first=2 * number)]
         pushed = pushed + size
-        if len(held) >= 32 and (some := chosen(held, replace(USUAL, packs=32), quiet=False)):
-            joined = sum(map(size_of, some))
-            held = [*set(held) - set(some), *packs(joined, first=2 * number + 1)]
-            written = written + joined
+        if len(held) >= 32:
+            some = chosen(held, replace(USUAL, packs=32), quiet=False)
+            if some:
+                joined = sum(map(size_of, some))
+                held = [*set(held) - set(some), *packs(joined, first=2 * number + 1)]
+                written = written + joined
     assert len(held) - len(chosen(held, USUAL, quiet=True)) <= 20
     assert written < 8 * pushed
 

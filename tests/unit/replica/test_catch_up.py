@@ -266,7 +266,8 @@ async def test_applied_changes_are_synced_during_a_long_catch_up() -> None:
             synced.append((await cluster[C].replica()).disk_register.position.version)
             await sync(name)
 
-        store.apply, store.sync = slow, count  # type: ignore[method-assign]
+        store.apply = slow  # type: ignore[method-assign]
+        store.sync = count  # type: ignore[method-assign]
         monkey = applying.RUN_MAX
         applying.RUN_MAX = 1
         try:

@@ -206,7 +206,8 @@ async def test_a_reloaded_replica_rewrites_its_files_after_a_failed_sync() -> No
             calls.append("sync failed" if box.store.failures else "sync")
             await sync(name)
 
-        box.store.write_objects, box.store.sync = laid, synced  # type: ignore[method-assign]
+        box.store.write_objects = laid  # type: ignore[method-assign]
+        box.store.sync = synced  # type: ignore[method-assign]
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         await cluster.settle(0.1)
@@ -347,7 +348,8 @@ async def test_a_repair_rewrites_its_files_if_a_full_disk_caused_a_failed_fsync(
             calls.append("sync")
             await sync(name)
 
-        box.store.write_refs, box.store.sync = written, synced  # type: ignore[method-assign]
+        box.store.write_refs = written  # type: ignore[method-assign]
+        box.store.sync = synced  # type: ignore[method-assign]
         box.store.repositories[str(NAME)].refs.clear()
         box.store.failures["sync"] = DiskFull("disk full")
         box.runtime.integrity.begin(None)

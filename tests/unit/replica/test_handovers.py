@@ -174,7 +174,8 @@ async def test_a_former_voter_does_not_act_as_a_voter_while_it_receives_a_new_co
             await cluster.settle(1)
             replies = []
             outbox = leaver.runtime.cluster.peers.outbox
-            outbox.reply, reply = lambda to, number, message: replies.append(message), outbox.reply
+            reply = outbox.reply
+            outbox.reply = lambda to, number, message: replies.append(message)
             (await leaver.replica()).request(
                 cluster.second, "1", Claim(NAME.key, old.digest, Ballot(99, cluster.second, 0), 1)
             )
@@ -313,9 +314,8 @@ async def test_writes_at_a_replaced_voter_are_forwarded_once():
 async def test_moving_a_fork_does_not_download_the_packs_of_its_parent_again(monkeypatch, far):
     async with Placed() as cluster:
         monkeypatch.setattr(snapshot, "FAR", far)
-        await cluster[cluster.first].service.forks.fork(
-            NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None
-        )
+        fork = RepositoryName("ada", "fork")
+        await cluster[cluster.first].service.forks.fork(NAME, fork, by=Credential(), key=None)
         await cluster.begin_move()
         await cluster.moved(fork)
         downloads = [

@@ -226,7 +226,8 @@ async def test_f3_the_journal_keeps_packs_until_the_repository_is_synced() -> No
             runs.append(len(changes))
             await apply(changes, *args)
 
-        store.apply, store.failures["sync"] = counted, DiskFull("disk full")
+        store.apply = counted
+        store.failures["sync"] = DiskFull("disk full")
         outcomes = [
             await cluster.push(A, number, number - 1, content=b"%d" % number)
             for number in range(1, 6)

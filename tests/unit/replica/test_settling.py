@@ -254,11 +254,10 @@ async def _random_faults(
     cluster: InProcessCluster, chance: random.Random, seen: Counter[str]
 ) -> None:
     def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
-        if chance.random() < (
-            0.6
-            if isinstance(message, Prepare | Abort | Vote | Commit)
-            else 0.2 * isinstance(message, Query)
-        ):
+        loss = 0.2 if isinstance(message, Query) else 0.0
+        if isinstance(message, Prepare | Abort | Vote | Commit):
+            loss = 0.6
+        if chance.random() < loss:
             return None
         return (
             chance.choice((QUICK, QUICK, 0.05, 1.0, 4.0))

@@ -110,9 +110,8 @@ async def level(cluster: InProcessCluster, name: RepositoryName = NAME) -> None:
     here, there = [(await cluster[node].replica(name)).register for node in (C, A)]
     assert here == there
     assert len(await cluster.positions(name)) == 1
-    assert {pack.sha256 for pack in here.needs(0).packs} <= cluster[C].store.repositories[
-        str(name)
-    ].packs.keys()
+    needed = {pack.sha256 for pack in here.needs(0).packs}
+    assert needed <= cluster[C].store.repositories[str(name)].packs.keys()
     histories = [
         [entry.change for entry in await cluster[node].journal.history(name.key, 0, 1000)]
         for node in (C, A)

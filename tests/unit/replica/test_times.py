@@ -143,9 +143,10 @@ async def test_a_full_disk_is_reported_even_if_that_node_votes_after_the_decisio
         cluster.network.rule = lambda sender, to, message: way_s if C in (sender, to) else QUICK
         body = await shown(cluster, await cluster.push(A, 1, content=b"x"))
         assert body["votes"][2]["after_decision"] == (way_s > QUICK)
+        waited = ["The answer waited 100 ms for a yes from node-3."] if way_s > QUICK else []
         assert timeline.causes(body) == [
             "node-3 refused it: disk full.",
-            *["The answer waited 100 ms for a yes from node-3."] * (way_s > QUICK),
+            *waited,
         ]
 
 
@@ -205,9 +206,8 @@ async def test_only_the_total_time_is_shown_for_a_voter_on_an_older_release(
         assert timeline.causes(body) == [
             "It waited 52 ms for node-3, which reported no timing details."
         ]
-        assert ("  node-3", "52.0 ms", "█" * 30, "delayed only the answer") in timeline.picture(
-            body
-        )
+        picture = timeline.picture(body)
+        assert ("  node-3", "52.0 ms", "█" * 30, "delayed only the answer") in picture
 
 
 @pytest.mark.parametrize("size", [10, 100_000])

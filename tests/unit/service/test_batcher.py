@@ -52,6 +52,5 @@ async def test_a_write_cancelled_while_waiting_delays_no_other_write() -> None:
     batcher = Batcher()
     gone = asyncio.create_task(write(batcher, 0.001, 1))
     asyncio.get_running_loop().call_later(0.002, gone.cancel)
-    assert await asyncio.gather(
-        write(batcher, 0, 0.01), write(batcher, 0.011, 0.01)
-    ) == pytest.approx([0, 0.011])
+    waits = await asyncio.gather(write(batcher, 0, 0.01), write(batcher, 0.011, 0.01))
+    assert waits == pytest.approx([0, 0.011])

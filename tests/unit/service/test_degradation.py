@@ -90,7 +90,8 @@ async def test_a_stalled_disk_is_noticed_before_its_write_ends_and_recovers_in_a
 @simulated
 async def test_a_new_write_waits_to_see_whether_the_running_sync_is_a_stall(write_s, forwarded):
     async with cluster_with_repository(settle_s=IDLE_S) as cluster:
-        cluster[C].journal.write_s, clock = write_s, cluster[C].clock
+        cluster[C].journal.write_s = write_s
+        clock = cluster[C].clock
         pushing = asyncio.create_task(cluster.push(A, 1))
         await until(lambda: cluster[C].journal.write_delay_s > 0.05, 1.0, 0.01)
         began_at = clock.now()

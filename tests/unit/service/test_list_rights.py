@@ -31,9 +31,8 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
             with pytest.raises(AccessRefused, match="reserved"):
                 await attempt()
         assert await client.main(WEB) == 1
-        listed = await RepositoryRoutes(client.service, cluster.config(A))._readable(
-            EVERYBODY, "", 10
-        )
+        routes = RepositoryRoutes(client.service, cluster.config(A))
+        listed = await routes._readable(EVERYBODY, "", 10)
         assert [each.name for each in listed] == [WEB]
 
 

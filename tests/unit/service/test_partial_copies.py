@@ -31,7 +31,8 @@ async def test_each_push_is_reported_once_while_all_voters_are_replaced():
             await cluster.branch(name, "one")
         assert sorted(await cluster.told("repository")) == [(name,) for name in names]
 
-        cluster.receiver.status, old = lambda posted: 503, await cluster.voters("bob/r0")
+        old = await cluster.voters("bob/r0")
+        cluster.receiver.status = lambda posted: 503
         await cluster.branch("bob/r0", "two")
         await cluster.settle(2)
         (state,) = await cluster[await cluster.outsider("bob/r0")].service.hooks.states(BOB)

@@ -58,9 +58,8 @@ async def test_the_read_before_a_push_waits_for_a_change_that_is_slow_to_arrive(
 @simulated
 async def test_the_read_before_a_push_waits_for_slow_answers_if_a_change_is_in_doubt():
     async with cluster_with_repository() as cluster:
-        cluster.network.rule = lambda sender, to, message: {Commit: 0.7, Query: 0.5}.get(
-            type(message), 0.001
-        )
+        delays = {Commit: 0.7, Query: 0.5}
+        cluster.network.rule = lambda sender, to, message: delays.get(type(message), 0.001)
         version = (await cluster.push(A, 1)).position.version
         assert (await cluster[B].replica()).in_doubt
         assert (await read_for_a_push(cluster, B)).position.version == version

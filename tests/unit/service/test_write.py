@@ -357,7 +357,8 @@ async def test_a_request_is_not_submitted_if_its_record_cannot_be_stored() -> No
             raise DiskRefused("journal overloaded")
 
         journal = cluster[A].journal
-        kept, journal.keep_transaction = journal.keep_transaction, overloaded  # type: ignore[method-assign, assignment]
+        kept = journal.keep_transaction
+        journal.keep_transaction = overloaded  # type: ignore[method-assign, assignment]
         pushed = await cluster.push(A, 1, content=b"x")
         created = await cluster.create(A, RepositoryName("alice", "other"))
         assert pushed.kind == ABORTED

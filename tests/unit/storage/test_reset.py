@@ -63,7 +63,8 @@ def test_a_damaged_founding_record_still_proves_earlier_cluster_membership(node)
 
 async def test_the_node_list_of_another_cluster_is_ignored_even_if_it_is_newer(node):
     data, key = node
-    await DiskFolder.of_key(key).save_nodes(newer := NodeList(9, NODES.nodes, NODES.founders))
+    newer = NodeList(9, NODES.nodes, NODES.founders)
+    await DiskFolder.of_key(key).save_nodes(newer)
     assert load_nodes(data, key) == newer
     await DiskFolder.of_key(key).save_founding(FoundingRecord(("another journal",)))
     assert load_nodes(data, key) == NODES

@@ -149,9 +149,8 @@ async def test_git_is_told_the_truth_about_a_push_that_it_sent_twice(tmp_path, m
 
         await site.edit({"bob": {"kind": "user"}})
         protect = partial(restrict, {"protect": {"refs/heads/frozen*": {"push": ["bob"]}}})
-        assert (await twice(voters[0], voters[1], "main:refs/heads/frozen", meanwhile=protect))[
-            0
-        ] == 0
+        result = await twice(voters[0], voters[1], "main:refs/heads/frozen", meanwhile=protect)
+        assert result[0] == 0
         fill = partial(restrict, {"quota_bytes": 1})
         assert (
             await twice(voters[1], voters[2], f"{commit('fits')}:refs/heads/fits", meanwhile=fill)

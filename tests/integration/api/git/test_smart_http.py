@@ -154,9 +154,8 @@ async def test_the_fetch_advertisement_matches_stock_git(
     if b" capabilities^{}" in real:
         real = b"0000"
     assert answer.body.startswith(b"001e# service=git-upload-pack\n0000")
-    assert agentless(answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")) == agentless(
-        real
-    )
+    advertised = answer.body.removeprefix(b"001e# service=git-upload-pack\n0000")
+    assert agentless(advertised) == agentless(real)
     assert answer.headers["content-type"] == "application/x-git-upload-pack-advertisement"
 
 
@@ -174,9 +173,8 @@ async def test_the_push_advertisement_matches_stock_git(
         "--http-backend-info-refs",
         str(path),
     )
-    assert agentless(
-        answer.body.removeprefix(b"001f# service=git-receive-pack\n0000")
-    ) == agentless(real)
+    advertised = answer.body.removeprefix(b"001f# service=git-receive-pack\n0000")
+    assert agentless(advertised) == agentless(real)
     assert answer.headers["content-type"] == "application/x-git-receive-pack-advertisement"
 
 
@@ -662,9 +660,8 @@ async def test_a_push_to_an_unavailable_node_returns_503_unless_the_client_is_gi
 async def test_only_the_ref_with_missing_objects_is_refused(
     app: SmartHttp, service: GitNode
 ) -> None:
-    said = bands(await push(app, push_body([(ZERO_OID, main_of(service), "refs/heads/x"), GONE])))[
-        1
-    ]
+    answer = await push(app, push_body([(ZERO_OID, main_of(service), "refs/heads/x"), GONE]))
+    said = bands(answer)[1]
     assert pkt(b"ok refs/heads/x\n") in said
     assert b"ng refs/heads/gone missing necessary objects\n" in said
     assert (
@@ -688,9 +685,8 @@ async def test_an_atomic_push_with_missing_objects_submits_nothing(
 async def test_a_duplicated_ref_is_refused_without_affecting_other_refs(
     app: SmartHttp, service: GitNode
 ) -> None:
-    said = bands(await push(app, push_of(service, "refs/heads/x", "refs/heads/y", "refs/heads/x")))[
-        1
-    ]
+    answer = await push(app, push_of(service, "refs/heads/x", "refs/heads/y", "refs/heads/x"))
+    said = bands(answer)[1]
     assert said.count(b"ng refs/heads/x multiple updates for one ref are not allowed\n") == 2
     assert pkt(b"ok refs/heads/y\n") in said
 

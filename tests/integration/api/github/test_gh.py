@@ -201,7 +201,8 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         await gh(f"repo deploy-key delete {number} -R acme/app")
         await everywhere(lambda access: not access.named("acme/app").keys)
 
-        (home / "app.bin").write_bytes(content := os.urandom(100_000))
+        content = os.urandom(100_000)
+        (home / "app.bin").write_bytes(content)
         await gh("release create v1 app.bin -R acme/app --title One --notes Notes")
         await gh("release create v2 -R acme/app --draft --title Two --notes Later")
         rows = [

@@ -185,7 +185,8 @@ async def test_every_link_works_unless_its_feature_is_unsupported(tmp_path, monk
                 answer = await (
                     api("GET", target) if target.startswith("/api/v3/") else ada.get(target)
                 )
-            bodies[template], statuses[template] = answer.body, answer.status
+            bodies[template] = answer.body
+            statuses[template] = answer.status
         assert {template: status for template, status in statuses.items() if status >= 300} == {}
 
         repository, compared, module = (

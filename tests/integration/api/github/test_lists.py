@@ -58,9 +58,8 @@ async def check_root(here, ada, bob, guest):
     ):
         validate(model, await guest.get(V3 + path))
         await Api(here, A, "wrong")("GET", V3 + path, status=401)
-    assert (await ada.get(f"{V3}/rate_limit"))["rate"]["remaining"] == 3600 * here.cluster.config(
-        A
-    ).client_requests_per_s
+    answer = await ada.get(f"{V3}/rate_limit")
+    assert answer["rate"]["remaining"] == 3600 * here.cluster.config(A).client_requests_per_s
     groups = await ada.get(f"{V3}/user/orgs")
     validate("OrganizationSimple", groups)
     assert [each["login"] for each in groups] == ["acme"]
@@ -122,9 +121,8 @@ async def check_lists(ada, guest, monkeypatch):
 
     with monkeypatch.context() as patch:
         patch.setattr(listing, "COUNTED_MAX", 2)
-        assert re.findall(
-            r'rel="(\w+)"', (await ada("GET", f"{V3}/user/repos?per_page=1")).headers["link"]
-        ) == ["next"]
+        answer = await ada("GET", f"{V3}/user/repos?per_page=1")
+        assert re.findall(r'rel="(\w+)"', answer.headers["link"]) == ["next"]
         patch.setattr(listing, "SCAN_S", 0)
         await ada("GET", f"{V3}/repositories/1", status=503)
 
@@ -171,9 +169,8 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     listed = """query($after:String){repositoryOwner(login:"acme"){repositories(first:1,after:$after){
         totalCount pageInfo{hasNextPage endCursor} nodes{name isFork}}}}"""
     first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
-    second = (await ask(listed, after=first["pageInfo"]["endCursor"]))["data"]["repositoryOwner"][
-        "repositories"
-    ]
+    answer = await ask(listed, after=first["pageInfo"]["endCursor"])
+    second = answer["data"]["repositoryOwner"]["repositories"]
     assert first["nodes"] + second["nodes"] == [
         {"name": name, "isFork": False} for name in ("docs", "web")
     ]

@@ -23,12 +23,10 @@ async def test_the_api_handles_unusual_files_and_paths(tmp_path):
             "git/matching-refs/h",
             "git/trees/main",
         ):
-            assert (await api("GET", path, status=409)).json[
-                "message"
-            ] == "Git Repository is empty."
-        assert (await api("GET", "contents/", status=404)).json[
-            "message"
-        ] == "This repository is empty."
+            answer = await api("GET", path, status=409)
+            assert answer.json["message"] == "Git Repository is empty."
+        answer = await api("GET", "contents/", status=404)
+        assert answer.json["message"] == "This repository is empty."
         assert await api.get("branches") == []
         large = b"\xff" * (1024**2 + 1)
         modules = '[submodule "l"]\npath = lib\nurl = ../lib.git\n'
@@ -189,12 +187,10 @@ async def test_revisions_and_comparisons_follow_githubs_documentation(tmp_path, 
             "main^{/0}",
             "main@{1}",
         ):
-            assert (await api("GET", f"commits/{word}", status=422)).json[
-                "message"
-            ] == f"No commit found for SHA: {word}"
-        assert (await api("GET", "readme?ref=nope", status=404)).json[
-            "message"
-        ] == "No commit found for the ref nope"
+            response = await api("GET", f"commits/{word}", status=422)
+            assert response.json["message"] == f"No commit found for SHA: {word}"
+        response = await api("GET", "readme?ref=nope", status=404)
+        assert response.json["message"] == "No commit found for the ref nope"
 
         await api(
             "GET",

@@ -90,9 +90,8 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
             served = await eve.get(f"/{WEB}/releases/{path}/my.app.html")
             assert served.body == b"<p>"
             assert served.headers["content-type"] == "application/octet-stream"
-        assert (await eve.get(f"/{WEB}/releases/latest")).headers[
-            "location"
-        ] == f"/{WEB}/releases/tag/app/v1"
+        answer = await eve.get(f"/{WEB}/releases/latest")
+        assert answer.headers["location"] == f"/{WEB}/releases/tag/app/v1"
         assert "One latest app/v1 · ada" in await eve.reads(f"/{WEB}/releases/tag/app/v1")
         page = (await eve.get(f"/{WEB}/releases")).body
         assert b'href="/acme/web/files/refs/tags/app/v1:NEWS"' in page
@@ -157,7 +156,8 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(
     monkeypatch.setattr(rebalancer, "PASS_S", 0.2)
     monkeypatch.setattr("node.protocol.messages.INLINE_PACK_BYTES_MAX", 64 * 1024)
     # The notes exceed the inline pack limit.
-    content, notes = random.randbytes(300_000), random.randbytes(60_000).hex()
+    content = random.randbytes(300_000)
+    notes = random.randbytes(60_000).hex()
     with capture_logs():
         async with forwarding_site(tmp_path, replaced_packs_keep_s=0.05) as here:
             tip = await here.create(WEB, {"a": "1"})

@@ -80,12 +80,8 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
         for method, path, body in [*new_commits, *moves, default_branch]:
             answer = await ada(method, path, body, 409 if "restore-ref" in path else 422)
             assert f"{LACKS}: ci is missing" in answer.body.decode(), path
-        assert (
-            LACKS
-            in (await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)).json[
-                "message"
-            ]
-        )
+        response = await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)
+        assert LACKS in response.json["message"]
         for name, commit in (
             ("origin/main", first),
             ("origin/release/9", second),
@@ -143,12 +139,8 @@ async def test_a_branch_that_moves_while_it_is_checked_does_not_become_the_defau
             return found
 
         monkeypatch.setattr(RequiredStatuses, "unmet", then_moved)
-        assert (
-            "try again"
-            in (await ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422)).json[
-                "detail"
-            ]
-        )
+        answer = await ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422)
+        assert "try again" in answer.json["detail"]
         assert (await ada.get(f"/repos/{WEB}"))["head"] == MAIN
 
 
@@ -217,12 +209,8 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
             "test",
             "acme",
         ]
-        assert (
-            json.loads((await shell.run(f"repo protect {WEB} --json")).out)["acme:HEAD"][
-                "statuses"
-            ][0]
-            == "build"
-        )
+        ran = await shell.run(f"repo protect {WEB} --json")
+        assert json.loads(ran.out)["acme:HEAD"]["statuses"][0] == "build"
         assert "statuses docs, strict, bypass by ada" in (await shell.run("access log")).out
 
         await report(ada, second, BUILD="success", lint="pending", test="failure")
@@ -348,9 +336,8 @@ async def test_the_pages_set_an_owners_rules_and_show_them_as_inherited(tmp_path
             await bob.post(f"/{WEB}/settings", own | {"reporters": "Ada token:CI"})
         ).status == 303
         assert "reported by: ada, token:CI" in await bob.reads(f"/{WEB}/settings")
-        assert "<b>lint · strict · inherited from acme Only an admin of acme" in await bob.reads(
-            f"/{WEB}/settings"
-        )
+        text = await bob.reads(f"/{WEB}/settings")
+        assert "<b>lint · strict · inherited from acme Only an admin of acme" in text
         removal = {"do": "unprotect", "pattern": "HEAD", "sure": "yes"}
         await bob.post(f"/{WEB}/settings", removal | {"token": bob.token})
         assert "inherited" in await bob.reads(f"/{WEB}/settings")

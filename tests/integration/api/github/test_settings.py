@@ -375,9 +375,8 @@ async def check_teams(here, root, ada, eve):
         await root.shows("TeamMembership", "PUT", f"{team}/memberships/eve", {"role": "maintainer"})
         await eve("PUT", f"{team}/memberships/bob")
         assert here.service.access.state.members(stored) == {"eve": "admin", "bob": "read"}
-        assert (await eve.shows("TeamMembership", "GET", f"{team}/memberships/bob"))[
-            "role"
-        ] == "member"
+        membership = await eve.shows("TeamMembership", "GET", f"{team}/memberships/bob")
+        assert membership["role"] == "member"
         assert [
             each["login"]
             for each in await eve.shows("SimpleUser", "GET", f"{team}/members?role=member")
@@ -411,9 +410,8 @@ async def check_teams(here, root, ada, eve):
         assert shown["permission"] == "push"
         assert shown["description"] is None
         assert (await eve.get(team))["description"] == body["description"]
-        assert (await eve.shows("TeamFull", "PATCH", team, {"description": None}))[
-            "description"
-        ] is None
+        edited = await eve.shows("TeamFull", "PATCH", team, {"description": None})
+        assert edited["description"] is None
         await ada("DELETE", grant, status=204)
         await eve("GET", REPOSITORY, status=404)
         await ada("PUT", grant)
@@ -452,9 +450,8 @@ async def check_protection(here, ada, bob, eve):
     await only_these_may_push("ada", "bob")
     await protect(enforce_admins=True, restrictions={"users": ["eve"], "teams": []})
     await only_these_may_push("eve")
-    assert (await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins"))[
-        "enabled"
-    ]
+    enforced = await ada.shows("ProtectedBranchAdminEnforced", "GET", f"{RULE}/enforce_admins")
+    assert enforced["enabled"]
     assert [each["login"] for each in await ada.get(f"{RULE}/restrictions/users")] == ["eve"]
     assert (await ada.get(f"{RULE}/restrictions"))["users"] == await ada.get(
         f"{RULE}/restrictions/users"
@@ -470,9 +467,8 @@ async def check_protection(here, ada, bob, eve):
         "contexts": ["ci"],
         "checks": [{"context": "CI", "app_id": -1}, {"context": "lint"}],
     }
-    shown = (await protect(enforce_admins=False, required_status_checks=asked))[
-        "required_status_checks"
-    ]
+    protection = await protect(enforce_admins=False, required_status_checks=asked)
+    shown = protection["required_status_checks"]
     assert shown["strict"] is True
     assert shown["contexts"] == ["CI", "lint"]
     assert shown["checks"][1] == {"context": "lint", "app_id": None}
@@ -536,9 +532,8 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
             "PATCH", REPOSITORY, {"name": "shop", "description": "new"}, "access control"
         )
         await api.refuses("POST", "keys", {"key": public_line()}, "access control")
-        assert (await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)).json[
-            "name"
-        ] == "web"
+        answer = await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)
+        assert answer.json["name"] == "web"
 
 
 @pytest.mark.parametrize(

@@ -404,9 +404,8 @@ async def test_an_idempotency_key_creates_one_commit_across_all_nodes(tmp_path, 
         assert again["transaction_id"] == lost["transaction_id"]
         assert again["parent"] == tip
         for other in (files({"z": ""}), body | {"message": "Other"}, body | {"branch": "other"}):
-            assert (await two("POST", NATIVE, other, 422, idempotency_key="k")).json[
-                "type"
-            ] == "/problems/key-reused"
+            answer = await two("POST", NATIVE, other, 422, idempotency_key="k")
+            assert answer.json["type"] == "/problems/key-reused"
 
         raced = await asyncio.gather(
             *(api("POST", NATIVE, files({"y": ""}), idempotency_key="l") for api in [one, two] * 2)

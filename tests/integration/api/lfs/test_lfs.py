@@ -70,9 +70,8 @@ class LfsNode:
         )
 
     async def ticket(self, who: str, operation: str, on: str = "acme/web") -> str:
-        action: Mapping[str, Any] = (await self.batch(who, operation, on)).json["objects"][0][
-            "actions"
-        ][operation]
+        answer = await self.batch(who, operation, on)
+        action: Mapping[str, Any] = answer.json["objects"][0]["actions"][operation]
         return str(action["header"]["Authorization"].removeprefix("Bearer "))
 
 
@@ -124,9 +123,8 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
         hidden, absent = [
             await site.ask("eve", method, path, body, on=on) for on in ("acme/web", "acme/wee")
         ]
-        assert method == "HEAD" or hidden.json["message"] == absent.json["message"].replace(
-            "wee", "web"
-        )
+        if method != "HEAD":
+            assert hidden.json["message"] == absent.json["message"].replace("wee", "web")
     await site.edit({"acme/web": {"public": True}})
     for method, path, body, _, stranger in REQUESTS:
         answer = await site.ask("", method, path, body)
@@ -137,9 +135,8 @@ async def test_every_route_checks_the_required_permission(site: LfsNode) -> None
 
 async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(site: LfsNode) -> None:
     """A repository serves only the files that were uploaded to it (L3)."""
-    assert (await site.batch("ada", "download", "acme/other")).json["objects"][0]["error"][
-        "code"
-    ] == 404
+    answer = await site.batch("ada", "download", "acme/other")
+    assert answer.json["objects"][0]["error"]["code"] == 404
     assert (await site.ask("ada", "GET", f"objects/{OID}", on="acme/other")).status == 404
     assert (
         await site.ask("ada", "PUT", f"objects/{OID}", LOGO[::-1], on="acme/other")
@@ -250,13 +247,11 @@ async def test_bad_requests_get_a_status_and_a_message(site: LfsNode) -> None:
         answer = await site.ask("ada", method, path, body)
         assert answer.status == status, (path, answer.json)
         assert answer.json["message"], (path, answer.json)
-    assert (await site.batch("ada", "upload", "acme/other", 5 * 1024**3)).json["objects"][0][
-        "error"
-    ]["code"] == 413
+    response = await site.batch("ada", "upload", "acme/other", 5 * 1024**3)
+    assert response.json["objects"][0]["error"]["code"] == 413
     site.service.files._storage.store.free_bytes = lambda: 0
-    assert (await site.batch("ada", "upload", "acme/other")).json["objects"][0]["error"][
-        "code"
-    ] == 507
+    response = await site.batch("ada", "upload", "acme/other")
+    assert response.json["objects"][0]["error"]["code"] == 507
 
 
 async def test_locks_are_paginated_and_only_an_admin_can_break_a_lock(site: LfsNode) -> None:

@@ -179,7 +179,8 @@ async def test_archiving_a_fork_reads_its_parent_only_once(
     source = BytesIO()
     with tarfile.open(fileobj=source, mode="w") as archive:
         for content in map(pointer, contents):
-            (member := tarfile.TarInfo("file")).size = len(content)
+            member = tarfile.TarInfo("file")
+            member.size = len(content)
             archive.addfile(member, BytesIO(content))
     pieces = service.archives.filled(
         register,

@@ -67,9 +67,8 @@ SCHEMA.config.checks.negative_data_rejection.expected_statuses.append("413")
 
 # Schemathesis merges a pattern and a length limit into one regular expression. For this pattern,
 # that takes half a minute.
-COMMIT = SCHEMA.raw_schema["paths"]["/repos/{owner}/{repo}/commits"]["post"]["requestBody"][
-    "content"
-]["application/json"]
+POST_COMMIT = SCHEMA.raw_schema["paths"]["/repos/{owner}/{repo}/commits"]["post"]
+COMMIT = POST_COMMIT["requestBody"]["content"]["application/json"]
 del COMMIT["schema"]["properties"]["message"]["pattern"]
 
 

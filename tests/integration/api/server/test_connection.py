@@ -595,9 +595,8 @@ async def test_clients_that_disconnect_in_mid_request_have_no_effect(tmp_path: P
             client.writer.transport.abort()
         await asyncio.sleep(0.3)
         assert server.service.calls == []
-        assert (await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n"))[
-            0
-        ] == 200
+        result = await server.say(b"GET /livez HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n")
+        assert result[0] == 200
 
 
 # ---------------------------------------------------------------- draining

@@ -67,7 +67,8 @@ async def test_each_viewer_sees_the_entries_of_rest_and_no_secret(
         assert await entries(viewer) == seen[viewer]
         body = (await viewer.get("/-/admin/log")).body.decode()
         assert not re.search(f"[0-9a-f]{{64}}|gqt_|hush|<b>|{re.escape(hook.secret)}", body)
-        assert ("earlier repository" in body, "boss/plans" in body) == (viewer is boss,) * 2
+        assert ("earlier repository" in body) == (viewer is boss)
+        assert ("boss/plans" in body) == (viewer is boss)
     assert ("ada/browser", "hook:ci") in await entries(ada, "record=acme/web")
     assert len(seen[boss]) > len(seen[ada]) > len(seen[eve]) > 0
     for module, name in ((log, "PAGE_ROWS"), (log, "READS_MAX"), (access_log, "VERSIONS_PER_PAGE")):

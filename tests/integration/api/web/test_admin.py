@@ -175,11 +175,9 @@ async def test_a_refused_form_shows_the_reason_and_keeps_the_input(here: WebSite
     ):
         answer = await confirm(boss, path, fields | typed)
         values = {unescape(each) for each in re.findall(r'value="([^"]*)"', answer.body.decode())}
-        assert (
-            answer.status in (409, 422),
-            said in words(answer),
-            {*typed.values()} <= values,
-        ) == (True,) * 3, words(answer)
+        assert answer.status in (409, 422), words(answer)
+        assert said in words(answer)
+        assert {*typed.values()} <= values, words(answer)
     assert (await confirm(boss, f"{ACCOUNTS}/acme", {"do": "remove"})).status == 404
     assert (await records(here)).records == before
 
@@ -196,9 +194,8 @@ async def test_a_group_admin_manages_only_the_members_of_that_group(here: WebSit
         await confirm(ada, f"{GROUPS}/hidden", {"do": "grant", "name": "ada", "role": "admin"})
     ).status == 404
     assert (await confirm(ada, ACME, {"do": "remove"})).status == 403
-    assert (await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})).headers[
-        "location"
-    ] == GROUPS
+    answer = await confirm(ada, ACME, {"do": "withdraw", "name": "ada"})
+    assert answer.headers["location"] == GROUPS
     assert (await records(here)).members("acme") == {"bob": "read"}
 
 
@@ -278,9 +275,8 @@ async def test_a_list_can_begin_at_any_name_and_a_form_returns_there(
     fields = {"do": "withdraw", "name": "item100"}
     for answer in (await boss.get(address), await boss.post(address, fields)):
         assert f'action="{address}#withdraw"' in answer.body.decode()
-    assert (await boss.post(address, {**fields, "sure": "1"})).headers[
-        "location"
-    ] == f"{address}&done=withdraw#withdraw"
+    response = await boss.post(address, {**fields, "sure": "1"})
+    assert response.headers["location"] == f"{address}&done=withdraw#withdraw"
 
 
 async def test_an_open_cluster_has_no_administration_pages(tmp_path: Path) -> None:

@@ -129,14 +129,12 @@ async def check(viewer: Visitor, role: str) -> None:
             if not allowed:
                 assert whole(answer) == nothing, (role, path)
             else:
-                assert answer.status == (
-                    status if path in allowed else 401 if role == "stranger" else 403
-                ), (role, name, path)
+                refusal = 401 if role == "stranger" else 403
+                assert answer.status == (status if path in allowed else refusal), (role, name, path)
             assert whole(await viewer.get(f"/acme/absent{path}")) == nothing, (role, path)
     for path, (viewers, otherwise) in ADMINISTRATION.items():
-        assert (await viewer.get(path)).status == (
-            200 if role in viewers else 401 if role == "stranger" else otherwise
-        ), path
+        refusal = 401 if role == "stranger" else otherwise
+        assert (await viewer.get(path)).status == (200 if role in viewers else refusal), path
     for path in OF_THE_SITE:
         body = (await viewer.get(path)).body
         assert ROLES[role][1] or not re.search(

@@ -223,9 +223,8 @@ async def test_admins_see_all_webhooks_but_not_their_url_paths(tmp_path: Path) -
             Credential.of(ada.token), "ci", "https://ci.example.org/secret", ["ada/*"]
         )
         await here.service.access.try_refresh()
-        assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in await root.reads(
-            "/-/cluster"
-        )
+        page = await root.reads("/-/cluster")
+        assert "Webhooks Name Target State ci ada/* → https://ci.example.org ✓" in page
         assert "Webhooks" not in await ada.reads("/-/cluster")
 
 

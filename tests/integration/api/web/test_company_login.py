@@ -34,9 +34,8 @@ async def test_a_sign_in_starts_on_one_node_and_ends_on_another(tmp_path: Path) 
         assert callback.startswith(f"{PUBLIC}/-/sign-in/corp/callback?")
         assert (await browser.send(callback)).headers["location"] == "/git/bob?q=a%26b"
         assert [await browser.account() for _ in range(3)] == ["bob"] * 3
-        assert (await browser.sign_in("/git/-/sign-in/corp?next=//elsewhere.invalid")).headers[
-            "location"
-        ] == "/git/"
+        answer = await browser.sign_in("/git/-/sign-in/corp?next=//elsewhere.invalid")
+        assert answer.headers["location"] == "/git/"
         assert (await browser.send("/git/-/sign-in/ci")).status == 404
         await it.here.edit({"bob": {"links": None}})
         await it.here.cluster[B].service.access.refresh()
@@ -142,7 +141,8 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
         assert [(key, each.name) for key, each in await names.trash(OPERATOR, "", 2)] == [
             ("bob/old", "moved/old")
         ]
-        it.corp.user_info, before = {"sub": "new"}, dict(it.here.service.access.state.records)
+        it.corp.user_info = {"sub": "new"}
+        before = dict(it.here.service.access.state.records)
         for name in (
             "ada",
             "Ada@example.org",
@@ -167,9 +167,8 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
             await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
             assert await browser.account() == "carol"
             assert it.roles("carol") == {"acme": "read"}
-        last = (await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)).changes[
-            -1
-        ]
+        page = await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)
+        last = page.changes[-1]
         assert last.name in ("carol", "acme")
         assert last.actor == "operator/sign-in-corp"
         await it.here.edit({"carol": {"admin": True}})

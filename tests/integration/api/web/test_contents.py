@@ -304,7 +304,8 @@ async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(
 ) -> None:
     first = await here.create(WEB, {"a": "1\n"})
     second = await here.commit(WEB, {"a": "2\n", "src/b": b"\0"})
-    git("clone", "--quiet", str(here.client(WEB)), str(work := tmp_path / "work"))
+    work = tmp_path / "work"
+    git("clone", "--quiet", str(here.client(WEB)), str(work))
     git("checkout", "--quiet", first, cwd=work)
     git(
         "-c",
@@ -320,12 +321,8 @@ async def test_a_patch_can_be_applied_and_an_archive_contains_the_tree(
         fileobj=io.BytesIO((await you.get(f"/{WEB}/archive/main.tar.gz")).body)
     ) as tar:
         assert tar.getnames() == ["web-main", "web-main/a", "web-main/src", "web-main/src/b"]
-    assert (
-        zipfile.ZipFile(io.BytesIO((await you.get(f"/{WEB}/archive/main.zip")).body)).read(
-            "web-main/a"
-        )
-        == b"2\n"
-    )
+    archive = await you.get(f"/{WEB}/archive/main.zip")
+    assert zipfile.ZipFile(io.BytesIO(archive.body)).read("web-main/a") == b"2\n"
 
 
 async def test_pages_that_show_commits_and_refs_are_updated_after_each_push(

@@ -162,9 +162,8 @@ async def test_an_archive_links_to_an_address_that_survives_the_next_push(tmp_pa
         you = here.stranger()
         first = await here.create(WEB, {"V": "first"})
         await Api(here)("POST", "git/refs", {"ref": "refs/tags/é/#1", "sha": first})
-        of_api = (await you.get(f"/api/v3/repos/{WEB}/tarball/main", Accept="*/*")).headers[
-            "location"
-        ]
+        response = await you.get(f"/api/v3/repos/{WEB}/tarball/main", Accept="*/*")
+        of_api = response.headers["location"]
         names = (
             "main.tar.gz",
             "main.zip",

@@ -187,9 +187,8 @@ async def test_a_form_preserves_concurrent_changes_to_the_same_record(three: Sig
         )
         assert answer.status == form.twice[0], (name, words(answer))
     await all_done(three)
-    assert {f"refs/heads/{name}" for name in FORMS} <= three.records.repository(
-        "ada/web"
-    ).protect.keys()
+    rules = three.records.repository("ada/web").protect
+    assert {f"refs/heads/{name}" for name in FORMS} <= rules.keys()
     assert FORMS.keys() <= three.records.user("ada").tokens.keys()
 
 
@@ -372,9 +371,8 @@ async def test_an_open_cluster_offers_only_the_settings_it_supports(tmp_path: Pa
         visitor = here.stranger()
         assert "no accounts or tokens" in await visitor.reads("/-/account")
         assert "Description" not in await visitor.reads("/-/new")
-        assert (await visitor.post("/-/new", {**NEW, "name": "web"})).headers[
-            "location"
-        ] == "/ada/web"
+        answer = await visitor.post("/-/new", {**NEW, "name": "web"})
+        assert answer.headers["location"] == "/ada/web"
         await here.commit("ada/web", {"a": "a"})
         await here.commit("ada/web", {"a": "a"}, branch="next")
         assert (

@@ -441,7 +441,8 @@ async def test_that_an_issuer_sends_auth_time_is_stored_once_and_only_at_level_6
 
 async def test_an_issuer_that_advertises_auth_time_must_send_it_to_confirm_a_session(tmp_path):
     async with world(tmp_path) as it:
-        it.corp.discovery, browser = {"claims_supported": ["sub", "auth_time"]}, it.browser()
+        it.corp.discovery = {"claims_supported": ["sub", "auth_time"]}
+        browser = it.browser()
         await browser.sign_in(auth_time=None)
         assert "add auth_time" in words(await browser.sign_in(CONFIRM, auth_time=None))
         assert "gitquorum-confirmed" not in browser.cookies
@@ -467,7 +468,8 @@ async def test_a_sign_in_accepts_what_the_standard_leaves_to_the_issuer(tmp_path
         )
         assert "not allowed" in await it.refusal(key=None, algorithm="none")
     async with world(tmp_path / "keyless", client_secret=LONG_SECRET) as it:
-        it.corp.keys, browser = [], it.browser()
+        it.corp.keys = []
+        browser = it.browser()
         it.corp.discovery = {
             "id_token_signing_alg_values_supported": ["HS512"],
             "userinfo_endpoint": None,

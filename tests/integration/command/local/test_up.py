@@ -30,10 +30,8 @@ def options() -> UpOptions:
 
 
 def pids(home: Home) -> dict[str, int | None]:
-    return {
-        node.id: (process.pid if (process := processes.running(node)) else None)
-        for node in home.load().nodes
-    }
+    running = {node.id: processes.running(node) for node in home.load().nodes}
+    return {node_id: process.pid if process else None for node_id, process in running.items()}
 
 
 def test_up_creates_and_starts_three_nodes_and_reports_the_broker(

@@ -142,7 +142,8 @@ async def test_a_pack_is_kept_if_a_pending_change_relies_on_it(joined: Joined) -
     assert await joined.objects.missing(change) == ()
     await joined.hide()
     await joined.delete()
-    await joined.objects.apply((change,), after := joined.after.applied(change), ())
+    after = joined.after.applied(change)
+    await joined.objects.apply((change,), after, ())
     assert pack_files(joined.folder) == files_of(after)
 
 
@@ -171,7 +172,8 @@ async def test_a_change_does_not_rely_on_a_pack_that_is_being_removed(
     await asyncio.to_thread(began.wait, 10)
     change = change_of(joined.after, packs=[joined.first])
     missing = await joined.objects.missing(change)
-    await joined.objects.apply((change,), after := joined.after.applied(change), small)
+    after = joined.after.applied(change)
+    await joined.objects.apply((change,), after, small)
     go_on.set()
     await hiding
     assert missing == (joined.first,)

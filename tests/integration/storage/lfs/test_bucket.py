@@ -151,7 +151,8 @@ async def test_the_files_of_a_batch_are_looked_up_concurrently():
 async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_bucket(
     cluster, server
 ):
-    server.fault, files = "unlisted", cluster[A].service.files
+    server.fault = "unlisted"
+    files = cluster[A].service.files
     await upload(cluster, A, b"logo")
     assert not await files.offer(await cluster.read(A), [file_of(b"logo")])
     server.objects.clear()
@@ -257,12 +258,12 @@ async def test_only_old_unreferenced_files_are_pruned(
         await upload(cluster, A, b"logo")
     for node in cluster.nodes:  # A lagging node would still list an earlier upload.
         await cluster.read(node)
-    await cluster[A].service.forks.fork(
-        NAME, fork := RepositoryName("ada", "fork"), by=Credential(), key=None
-    )
+    fork = RepositoryName("ada", "fork")
+    await cluster[A].service.forks.fork(NAME, fork, by=Credential(), key=None)
     await cluster.delete()
     await asyncio.sleep(0.5)
-    server.put_at, before = "2999-01-01T00:00:00.000Z", server.put_at
+    before = server.put_at
+    server.put_at = "2999-01-01T00:00:00.000Z"
     assert await bucket.prune(prefix, delete=True) == []
     server.put_at = before
     cluster.network.down.add(C)

@@ -52,12 +52,14 @@ def check_grants(
         what = f"node-{probe.node} at {probe.start:.1f} s, {since_s:.1f} s after"
         if latest.grants:
             found.counts["reads after a grant"] += 1
-            found.bad += [f"{probe.account} was refused by {what} a grant"] * (not probe.allowed)
+            if not probe.allowed:
+                found.bad.append(f"{probe.account} was refused by {what} a grant")
             continue
         found.stale_s = max(found.stale_s, since_s * probe.allowed)
         if since_s > max_age_s:
             found.counts["reads after a revocation"] += 1
-            found.bad += [f"{probe.account} was allowed by {what} a revocation"] * probe.allowed
+            if probe.allowed:
+                found.bad.append(f"{probe.account} was allowed by {what} a revocation")
     found.bad += [
         f"there were no {each}"
         for each in ("reads after a grant", "reads after a revocation")

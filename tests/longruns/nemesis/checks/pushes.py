@@ -35,10 +35,11 @@ def _violations(
 ) -> Iterable[Violation]:
     oid = next((update.new for update in push.updates if update.new != ZERO), None)
     places = written.get(oid, [])
+    reason = f"\n  told: {push.reason}" if push.reason else ""
     story = "".join(
         [
             f"{push}",
-            f"\n  told: {push.reason}" * bool(push.reason),
+            reason,
             *(f"\n  {post}" for post in push.posts),
         ]
     )

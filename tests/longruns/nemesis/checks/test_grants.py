@@ -22,7 +22,7 @@ GOOD = [Probe("ada", 1, 2, 3, True), Probe("ada", 1, 15, 16, False)]
 )
 def test_a_probe_is_judged_by_the_latest_acknowledged_change(start, end, allowed, finding):
     bad = check_grants(CHANGES, [*GOOD, Probe("ada", 2, start, end, allowed)], max_age_s=3).bad
-    assert [finding in each for each in bad] == [True] * bool(finding)
+    assert [finding in each for each in bad] == ([True] if finding else [])
 
 
 def test_a_run_that_has_checked_no_revocation_fails():

@@ -213,9 +213,8 @@ def test_the_checker_agrees_with_brute_force_on_any_small_history(
         for each in unknown
         if all(each is not call.action for call in calls)
     ]
-    assert (check(MODEL, calls).verdict is Verdict.LINEARIZABLE) == by_brute_force(
-        [*calls, *omitted]
-    )
+    is_linearizable = check(MODEL, calls).verdict is Verdict.LINEARIZABLE
+    assert is_linearizable == by_brute_force([*calls, *omitted])
 
 
 @settings(deadline=None, max_examples=300)

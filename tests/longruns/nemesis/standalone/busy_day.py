@@ -75,9 +75,8 @@ class LoadRun:
         """A counter for each node, which is odd while the node is down."""
 
     def client(self, number: int) -> Client:
-        return Client(
-            f"node-{(node := NODES[number % len(NODES)])}", self.cluster.url(node), self.name, 60.0
-        )
+        node = NODES[number % len(NODES)]
+        return Client(f"node-{node}", self.cluster.url(node), self.name, 60.0)
 
     def read(self, number: int) -> None:
         """Repeatedly clones and then fetches three times. git verifies that all reachable objects
@@ -256,15 +255,13 @@ class LoadRun:
                     self.counts[event] += 1
                 elif said.get("level") == "error" or event == "files changed by others":
                     self.violations.append(f"node-{node}: {line[:400]}")
-        faults = (
-            "packs joined",
-            "replaced packs deleted",
-            "pushed again",
-            *["kills"] * bool(self.load.kill_every),
-        )
-        faults += ("packs swept",) * bool(self.load.sweep_every) + ("clone",) * bool(
-            self.load.readers
-        )
+        faults = ("packs joined", "replaced packs deleted", "pushed again")
+        if self.load.kill_every:
+            faults += ("kills",)
+        if self.load.sweep_every:
+            faults += ("packs swept",)
+        if self.load.readers:
+            faults += ("clone",)
         self.violations += [f"never happened: {what}" for what in faults if not self.counts[what]]
 
 

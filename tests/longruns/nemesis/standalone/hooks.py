@@ -70,7 +70,8 @@ class Judge:
                 self._take(posted.data)
             self.sent_last = posted.data["repository"]
         self.heard.set()
-        time.sleep(ANSWER_S + 1 if fate == "hung" else 0 if self.well else 0.05)
+        usual_s = 0 if self.well else 0.05
+        time.sleep(ANSWER_S + 1 if fate == "hung" else usual_s)
         if fate == "redirected":
             return self._chance.choice((301, 302, 303, 307, 308)), {"Location": self._trap}
         return (204 if fate == "taken" else 500), {}
@@ -149,10 +150,9 @@ class Run:
         After every tenth push, also pushes to a secret repository."""
         for number in numbers:
             assert self._allowed.acquire(timeout=600), "the faults have stopped"
-            for name in (
-                self._chance.choice(self.names),
-                *([self._chance.choice(SECRET)] * (number % 10 == 0)),
-            ):
+            ordinary = self._chance.choice(self.names)
+            secret = self._chance.choice(SECRET)
+            for name in [ordinary, secret] if number % 10 == 0 else [ordinary]:
                 wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
 
     def disturb(self, receiver: HttpReceiver) -> None:
@@ -206,7 +206,8 @@ class Run:
         new, pack = commit(ZERO, f"{name} {self._chance.random()}")
         with closing(self._cluster.client(self._chance.randint(1, 3), name)) as client:
             fate = client.push(f"refs/heads/{new[:12]}", ZERO, new, pack).fate
-        self.pushes[f"{'secret, ' * (name in SECRET)}{fate.value}"] += 1
+        prefix = "secret, " if name in SECRET else ""
+        self.pushes[f"{prefix}{fate.value}"] += 1
         return fate is Fate.ACKNOWLEDGED
 
     def _sender(self, name: str) -> int:
@@ -272,7 +273,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         for name, (version, refs) in truth.items()
         if judge.last[name] < version or judge.refs[name] != refs
     ]
-    wrong += [f"{trap.connections} connections to the trap"] * bool(trap.connections)
+    if trap.connections:
+        wrong.append(f"{trap.connections} connections to the trap")
     wrong += ["a traceback in a node's log" for log in logs if "Traceback" in log]
     wrong += [
         f"never happened: {fault}"

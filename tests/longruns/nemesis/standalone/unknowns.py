@@ -137,15 +137,9 @@ class Rounds:
                 told.append(("not known", "nothing"))
             elif answer.ok and answer.body["outcome"] != "unknown":
                 settled = "blocking set" in answer.body["settled_by"]
+                fallback = "settling" if settled else "history"
                 told.append(
-                    (
-                        answer.body["outcome"],
-                        "a record"
-                        if answer.body["node_id"]
-                        else "settling"
-                        if settled
-                        else "history",
-                    )
+                    (answer.body["outcome"], "a record" if answer.body["node_id"] else fallback)
                 )
             return bool(told)
 

@@ -81,9 +81,8 @@ class Run:
                 for node in NODES
             )
             copies = sum(path.exists() and path.stat().st_size == file.size_bytes for path in paths)
-            if copies + self.counts["disks lost"] - wipes < 2 and not os.environ.get(
-                "GITQUORUM_LFS_STORE"
-            ):
+            accounted_for = copies + self.counts["disks lost"] - wipes
+            if accounted_for < 2 and not os.environ.get("GITQUORUM_LFS_STORE"):
                 self.wrong.append(f"{file.sha256} was acknowledged with {copies} copies")
 
     def kill(self, enough: threading.Event, every_s: float) -> None:
@@ -123,10 +122,8 @@ class Run:
         for file in self.acknowledged:
             with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
                 connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
-                if (
-                    file_digest(answer := connection.getresponse(), "sha256").hexdigest()
-                    != file.sha256
-                ):  # type: ignore[arg-type]
+                answer = connection.getresponse()
+                if file_digest(answer, "sha256").hexdigest() != file.sha256:  # type: ignore[arg-type]
                     self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
             self.counts["downloads"] += 1
 

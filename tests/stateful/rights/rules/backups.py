@@ -130,7 +130,8 @@ def _restoring(s, number, saved):
     name = f"{s.model.name_of(owner)}/{last[saved].name}"
     options = ["--number", str(number + 1), "--only", s.pick((name, last.name_of(saved)))]
     if s.model.is_taken(name):
-        options += ["--as", name := f"{s.model.name_of(s.owner())}/copy-{copy}"]
+        name = f"{s.model.name_of(s.owner())}/copy-{copy}"
+        options += ["--as", name]
     effect, alternative = (
         lambda e, each=each: commands.restored(e, copy, each[saved], name) for each in (last, first)
     )

@@ -20,10 +20,8 @@ def change_a_repository_with_a_wiki(s):
     for number, each in zip(numbers, (name, f"{name}.wiki"), strict=True):
         perform(s, commands.fork(TEMPLATE, each, number, TEMPLATE_REFS)._replace(by=OPERATOR))
         s.must("PATCH", "/access", {each: {"public": True, "grants": {account: "write"}}})
-        s.model[number].visibility, s.model[number].grants = (
-            "public",
-            {s.model.names[account]: "write"},
-        )
+        s.model[number].visibility = "public"
+        s.model[number].grants = {s.model.names[account]: "write"}
     changes = [
         lambda suffix: commands.set_visibility(name + suffix, "private"),
         lambda suffix: commands.grant(name + suffix, account, "none"),

@@ -117,9 +117,10 @@ def test_every_response_is_fully_documented(operation: dict[str, Any]) -> None:
             assert "content" not in response
             continue
         (media_type, content), *more = response["content"].items()
-        assert [other for other, _ in more] == ["text/plain"] * (
-            (operation["operationId"], status) == ("hostKeys", "200")
+        other_types = (
+            ["text/plain"] if (operation["operationId"], status) == ("hostKeys", "200") else []
         )
+        assert [other for other, _ in more] == other_types
         assert (media_type == "application/problem+json") == (int(status) >= 400)
         examples = (
             [content["example"]]
@@ -143,9 +144,8 @@ def test_the_document_is_valid_json_for_openapi_3_1() -> None:
 
 
 def test_a_request_example_keeps_the_null_that_deletes_a_file() -> None:
-    body = openapi.document(bare_app())["paths"]["/repos/{owner}/{repo}/commits"]["post"][
-        "requestBody"
-    ]
+    paths = openapi.document(bare_app())["paths"]
+    body = paths["/repos/{owner}/{repo}/commits"]["post"]["requestBody"]
     assert body["content"]["application/json"]["schema"]["example"]["files"][-1]["content"] is None
 
 

@@ -240,9 +240,8 @@ async def test_the_configured_consistency_is_the_default(
     app = create_app(service, make_config(tmp_path, consistency="local"))
     await create(app)
     service.reads_fail = True
-    assert (await ask(app, "GET", "/repos/alice/project")).headers[
-        "x-gitquorum-consistency"
-    ] == "local"
+    answer = await ask(app, "GET", "/repos/alice/project")
+    assert answer.headers["x-gitquorum-consistency"] == "local"
 
 
 @pytest.mark.parametrize("path", ["", "/refs", "/replicas", "/history", "/sweep"])
@@ -461,9 +460,8 @@ async def test_a_query_that_is_not_understood_is_422(
 
 
 async def test_an_unknown_transaction_is_404_and_a_malformed_id_is_422(app: Any) -> None:
-    assert (await ask(app, "GET", "/transactions/tx-none")).json[
-        "type"
-    ] == "/problems/transaction-absent"
+    answer = await ask(app, "GET", "/transactions/tx-none")
+    assert answer.json["type"] == "/problems/transaction-absent"
     assert (await ask(app, "GET", "/transactions/-x")).status == 422
     assert (await ask(app, "GET", "/transactions/" + "x" * 129)).status == 422
 

@@ -56,7 +56,8 @@ def stable_headers(answer: Answer) -> dict[str, str]:
 
 async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
     for template in sorted(READS.keys() - NOT_KEPT - NEEDS_A_DISK):
-        path = template.format_map(PARTS) + "?for=ada/web" * (template == "/-/last-use")
+        query = "?for=ada/web" if template == "/-/last-use" else ""
+        path = template.format_map(PARTS) + query
         first = await ask(app, "GET", path)
         assert first.status == 200, template
         assert first.headers["cache-control"] == "private, no-cache", template
@@ -66,9 +67,8 @@ async def test_a_cached_read_gets_304_with_the_same_headers(app: Any) -> None:
         assert stable_headers(again) == stable_headers(first), template
         assert "content-length" not in again.headers, template
         assert "ETag" in READS[template]["responses"]["304"]["headers"], template
-        assert [each["name"] for each in READS[template]["parameters"]].count(
-            "If-None-Match"
-        ) == 1, template
+        names = [each["name"] for each in READS[template]["parameters"]]
+        assert names.count("If-None-Match") == 1, template
 
 
 @pytest.mark.parametrize(

@@ -60,13 +60,9 @@ class Nodes:
                 client.write(b"request")
             while outgoing.pending:
                 layer.data_received(outgoing.read(7))
-        return (
-            "refused"
-            if not wire.received
-            else "node"
-            if layer.get_extra_info("mutual_tls")
-            else "client"
-        )
+        if not wire.received:
+            return "refused"
+        return "node" if layer.get_extra_info("mutual_tls") else "client"
 
 
 @pytest.fixture

@@ -37,7 +37,8 @@ async def live(recorded):
         )
         recorded.blobs = await cluster[A].store.reader.read_blobs(str(ACCESS_REPOSITORY), wanted)
         recorded.config = cluster.config(A)
-        recorded.joined, recorded.nodes = cluster.config("node-4"), cluster[A].runtime.nodes.current
+        recorded.joined = cluster.config("node-4")
+        recorded.nodes = cluster[A].runtime.nodes.current
 
 
 @pytest.fixture(scope="module")

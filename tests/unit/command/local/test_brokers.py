@@ -123,9 +123,8 @@ def test_without_any_broker_the_direct_transport_is_used(
 ) -> None:
     monkeypatch.setattr(brokers, "server_script", lambda: None)
     no_docker(monkeypatch)
-    assert brokers.choose(home, cluster, "auto", Recorder()).broker == BrokerChoice(
-        "direct", "auto"
-    )
+    chosen = brokers.choose(home, cluster, "auto", Recorder())
+    assert chosen.broker == BrokerChoice("direct", "auto")
     assert Config.from_file(cluster.nodes[0].config).transport == "direct"
 
 

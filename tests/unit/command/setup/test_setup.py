@@ -346,9 +346,8 @@ def test_a_script_with_a_token_does_not_become_the_operator(machine, monkeypatch
 
     assert found(machine).code == Exit.OK
     assert secret("repo", "delete") == "gqt_limited"
-    assert {secret("node", "add"), secret("-C", str(machine.folder), "repo", "delete")}.isdisjoint(
-        ("", "gqt_limited")
-    )
+    secrets = {secret("node", "add"), secret("-C", str(machine.folder), "repo", "delete")}
+    assert secrets.isdisjoint(("", "gqt_limited"))
 
 
 def test_commands_use_the_machines_node_only_if_nothing_else_is_chosen(

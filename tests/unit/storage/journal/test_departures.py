@@ -81,9 +81,8 @@ async def test_the_stored_voters_and_label_match_the_register(journal):
 async def test_the_stored_object_format_matches_the_register(journal):
     ref, inline = pack(1)
     ref = replace(ref, name=f"pack-{'1' * 64}")
-    register = Register(REPO, MEMBERS).applied(
-        await write(journal, created := replace(create(), voters=MEMBERS))
-    )
+    created = replace(create(), voters=MEMBERS)
+    register = Register(REPO, MEMBERS).applied(await write(journal, created))
     pushed = update(created, "push", packs=(ref,))
     moved = handover(pushed.position, MEMBERS, WITH_ME)
     deleted = delete(moved, "delete")
@@ -126,9 +125,8 @@ async def test_only_a_promise_and_the_new_voter_set_remain_after_a_departure(jou
 
     await write(journal, create())
     assert journal.sequence == 6, "peers that have read up to 5 must see the next change"
-    assert (await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1))[
-        0
-    ] is WriteVerdict.REFUSED
+    written = await journal.write(promise(ballot(WITH_ME.first_round + 99)), at_ms=1)
+    assert written[0] is WriteVerdict.REFUSED
 
 
 async def test_the_hash_tree_for_a_peer_covers_only_shared_repositories(journal):

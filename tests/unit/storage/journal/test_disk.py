@@ -471,7 +471,12 @@ async def test_a_damaged_acceptor_record_forces_a_rejoin_at_startup(
     await journal.write(commit(create()), at_ms=1)
     await journal.write(promise(ballot(3), RepoId("o/other")), at_ms=1)
     await journal.close()
-    value = "'alkce/project'" if column == "repository" else "'x'" if column == "digest" else "7"
+    if column == "repository":
+        value = "'alkce/project'"
+    elif column == "digest":
+        value = "'x'"
+    else:
+        value = "7"
     alter(tmp_path, f"UPDATE registers SET {column} = {value} WHERE repository = 'alice/project'")
     journal = open_(tmp_path)
     try:

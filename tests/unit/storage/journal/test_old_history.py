@@ -107,9 +107,10 @@ async def test_every_query_returns_the_same_result_after_compression(
     assert await journal.integrity.compressible("", 10) == [REPO]
     assert await compress(journal, REPO) == ALL
     assert await journal.integrity.compressible("", 10) == []
-    assert await look(
+    oldest = await look(
         journal, lambda db: db.execute("SELECT MIN(version) FROM history").fetchone()
-    ) == (9,)
+    )
+    assert oldest == (9,)
     assert await answers(journal) == before
     await damage(journal, "DELETE FROM history_txns")
     await journal.integrity.repair_index(REPO)
@@ -148,9 +149,8 @@ async def test_a_divergence_is_detected_even_at_a_compressed_version(
 ) -> None:
     await compress(journal, REPO)
     assert (await journal.write(commit(CHANGES[2]), at_ms=1))[0] is WriteVerdict.REPEATED
-    assert (await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1))[
-        0
-    ] is WriteVerdict.DIVERGENT
+    written = await journal.write(commit(update(CHANGES[1], "t-other")), at_ms=1)
+    assert written[0] is WriteVerdict.DIVERGENT
 
 
 async def test_a_late_certificate_is_stored_for_a_compressed_change(journal: SqliteJournal) -> None:

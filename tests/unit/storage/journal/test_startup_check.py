@@ -156,9 +156,8 @@ async def test_a_torn_write_at_the_end_of_the_log_loses_only_unsynced_writes(
     journal = open_(tmp_path / "left")
     assert (await journal.load(REPO, MEMBERS)).record.promised == ballot(1)
     assert (await journal.load(RepoId("o/unsynced"), MEMBERS)).record.promised != ballot(7)
-    assert (await journal.write(promise(ballot(8), RepoId("o/unsynced")), at_ms=1))[
-        0
-    ] is WriteVerdict.DONE
+    result = await journal.write(promise(ballot(8), RepoId("o/unsynced")), at_ms=1)
+    assert result[0] is WriteVerdict.DONE
     await journal.close()
 
 

@@ -328,9 +328,8 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
             kept = [*kept[-3:], (node.register, node.model)]
             for stored, model in kept:  # earlier states must not change
                 check_refs(stored, model)
-                assert node.register.refs.keys_changed_since(
-                    stored.refs
-                ) == node.model.refs.keys_changed_since(model.refs)
+                changed = node.register.refs.keys_changed_since(stored.refs)
+                assert changed == node.model.refs.keys_changed_since(model.refs)
             if chance.random() < 0.7:
                 earlier = [
                     *earlier[-2:],
@@ -340,9 +339,8 @@ async def test_a_list_on_disk_behaves_like_a_list_in_memory(tmp_path, seed):
                     if index is node.follower._list:
                         check_rights(stored, model)
         pages = [Snapshot(node.register, None).page(number) for number in (0, *range(10))][1:]
-        assert {name: Ref(*ids) for page in pages for name, *ids in page.refs} == dict(
-            node.model.refs
-        )
+        paged = {name: Ref(*ids) for page in pages for name, *ids in page.refs}
+        assert paged == dict(node.model.refs)
         await node.journal.epochs.forget(KEY)
         check_refs(node.register, node.model)
 
@@ -521,7 +519,8 @@ async def test_a_record_with_a_lost_blob_is_unreadable_until_the_blob_is_back(tm
         node.random_blob = lambda _: blob
         node.chance.random = lambda: 0.5
         await node.write(tags)
-        del node.blobs[lost := sha1(blob).hexdigest()]
+        lost = sha1(blob).hexdigest()
+        del node.blobs[lost]
         for _ in range(2):
             rights = await node.follow()
             assert node.follower.incomplete
