@@ -384,16 +384,14 @@ def _payload(messages: dict[str, Any]) -> dict[str, Any]:
 
 
 def _tagged(kind: Kind) -> dict[str, Any]:
-    return _described(
-        Item, kind={"const": kind.name}, body={"$ref": _SCHEMAS.format(name=kind.message.__name__)}
-    )
+    body = {"$ref": _SCHEMAS.format(name=kind.message.__name__)}
+    return _described(Item, kind={"const": kind.name}, body=body)
 
 
 def _described(wire: type, **properties: dict[str, Any]) -> dict[str, Any]:
     """Returns the schema of a class of ``codec.py``, with the given properties overridden."""
-    schema = _draft_07(
-        msgspec.json.schema_components([wire], ref_template=_SCHEMAS)[1][wire.__name__]
-    )
+    _, components = msgspec.json.schema_components([wire], ref_template=_SCHEMAS)
+    schema = _draft_07(components[wire.__name__])
     kept = {name: value for name, value in schema.items() if name not in ("title", "description")}
     return {**kept, "properties": {**schema["properties"], **properties}}
 

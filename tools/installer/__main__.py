@@ -36,9 +36,10 @@ def main(arguments: list[str]) -> int:
     try:
         with releases.locked() as lock:
             target = _previous(releases) if options.rollback else build(CHECKOUT, releases, lock)
-            Switch(
+            switch = Switch(
                 releases, target, back=options.rollback, force=options.force, wait_s=options.wait
-            ).run()
+            )
+            switch.run()
     except (InstallError, OSError) as error:
         say(str(error))
         return error.code if isinstance(error, InstallError) else FAILED

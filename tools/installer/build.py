@@ -36,6 +36,7 @@ def build(checkout: Path, releases: Releases, lock: int) -> Release:
     release = releases.named(f"{version}-{digest(sources, python)}")
     if release.marker.exists():
         return release
+
     say(f"building {release} with {python} …")
     if sys.version_info.releaselevel != "final":
         say(
@@ -44,9 +45,8 @@ def build(checkout: Path, releases: Releases, lock: int) -> Release:
         )
     release.remove()
     try:
-        _fill(
-            release, python, {**sources, "README.md": (checkout / "README.md").read_bytes()}, lock
-        )
+        readme = (checkout / "README.md").read_bytes()
+        _fill(release, python, {**sources, "README.md": readme}, lock)
     except BaseException:
         release.remove()
         raise
@@ -59,9 +59,8 @@ def read_sources(checkout: Path) -> dict[str, bytes]:
     """Reads the files once, so that the release matches its name even if the checkout changes
     during the build."""
     paths = [checkout / name for name in ("pyproject.toml", RUNTIME_LOCK, BUILD_LOCK)]
-    paths += [
-        path for package in PACKAGES for path in (checkout / package).rglob("*") if path.is_file()
-    ]
+    for package in PACKAGES:
+        paths += [path for path in (checkout / package).rglob("*") if path.is_file()]
     names = sorted(path.relative_to(checkout) for path in paths)
     return {
         str(name): (checkout / name).read_bytes()
@@ -85,9 +84,8 @@ def _python() -> Path:
     """Returns the real interpreter.
     A link to it may belong to a virtual environment, or later point to another version."""
     python = Path(sys.executable).resolve()
-    if any(map(python.is_relative_to, HIDDEN_FOLDERS)) or not all(
-        each.stat().st_mode & 0o001 for each in python.parents
-    ):
+    is_hidden = any(map(python.is_relative_to, HIDDEN_FOLDERS))
+    if is_hidden or not all(each.stat().st_mode & 0o001 for each in python.parents):
         raise InstallError(
             f"the node's user could not run {python}; name a Python in /usr or /opt: "
             "make install PYTHON=PATH"

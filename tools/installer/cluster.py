@@ -39,13 +39,11 @@ class Status:
 
     @classmethod
     def read(cls, release: Release, service: Service) -> "Status":
-        trust = {
-            name: value
-            for name, value in {**service.environment, **os.environ}.items()
-            if name in TRUST
-        }
+        variables = {**service.environment, **os.environ}
+        trust = {name: value for name, value in variables.items() if name in TRUST}
         command = release.program, "-C", service.config.parent, "status", "--json"
-        return cls(json.loads(service.run("cannot read the cluster's status", command, trust)))
+        printed = service.run("cannot read the cluster's status", command, trust)
+        return cls(json.loads(printed))
 
     @property
     def nodes(self) -> dict[str, Mapping[str, Any]]:
@@ -60,9 +58,8 @@ class Status:
     @property
     def prepared_level(self) -> int:
         """The highest level that any node is prepared for. One such node raises the others."""
-        return max(
-            (int(self.health(node).get("prepared_level") or 1) for node in self.nodes), default=1
-        )
+        levels = (int(self.health(node).get("prepared_level") or 1) for node in self.nodes)
+        return max(levels, default=1)
 
     def others_down(self, me: str) -> str:
         """Names the other nodes that are not ready, with their reasons."""
@@ -75,11 +72,8 @@ class Status:
     def uncounted_by(self, node: str) -> list[str]:
         """Names the nodes of its region that do not count this node in their quorums, although it
         may be ready."""
-        near = (
-            name
-            for name in self.nodes
-            if self.health(name).get("region") == self.health(node).get("region")
-        )
+        region = self.health(node).get("region")
+        near = (name for name in self.nodes if self.health(name).get("region") == region)
         views = ((name, peer) for name in near for peer in self.health(name).get("peers") or ())
         return [
             name for name, peer in views if peer["node_id"] == node and peer["state"] != "alive"
@@ -93,8 +87,10 @@ def await_turn(read: Callable[[], Status], me: str) -> None:
     names = sorted({me, *status.nodes})
     if len(names) == 1:
         return
-    # All go by the first node's clock.
-    offset_s = (status.health(me).get("clock_offsets_s") or {}).get(names[0]) or 0.0
+
+    # All nodes use the first node's clock.
+    offsets_s = status.health(me).get("clock_offsets_s") or {}
+    offset_s = offsets_s.get(names[0]) or 0.0
     cycle_s = SLOT_S * len(names)
     for _ in range(TURNS_MAX):
         into_slot_s = (time.time() + offset_s - names.index(me) * SLOT_S) % cycle_s
@@ -153,14 +149,11 @@ def await_current(
             ready_s = time.monotonic() - ready_at
             status = read()
             ready_at = min(ready_at, time.monotonic()) if status.is_ready(me) else math.inf
-            reason = _why_not_current(status, me, targets) or _why_behind_elsewhere(
-                status, me, ready_s > unreported_s
-            )
-            down = (
-                status.others_down(me)
-                if status.health(me).get("ready") and not status.is_ready(me)
-                else ""
-            )
+            reason = _why_not_current(status, me, targets)
+            if not reason:
+                reason = _why_behind_elsewhere(status, me, would_report=ready_s > unreported_s)
+            cannot_write = status.health(me).get("ready") and not status.is_ready(me)
+            down = status.others_down(me) if cannot_write else ""
         except InstallError as error:
             reason = str(error)
             down = ""
@@ -168,6 +161,7 @@ def await_current(
             raise InstallError(f"{me} exited")
         if not reason:
             return
+
         now = time.monotonic()
         waited_s = now - began_at
         if down and waited_s >= NO_QUORUM_S:
@@ -198,11 +192,10 @@ def _why_not_current(status: Status, me: str, targets: dict[str, int]) -> str:
         for each in status.state["repositories"]
         if not _has_caught_up(each, me, targets)
     ]
-    return (
-        f"it is behind in {', '.join(behind[:3])}{' and others' if behind[3:] else ''}"
-        if behind
-        else ""
-    )
+    if not behind:
+        return ""
+    more = " and others" if behind[3:] else ""
+    return f"it is behind in {', '.join(behind[:3])}{more}"
 
 
 def _why_behind_elsewhere(status: Status, me: str, would_report: bool) -> str:
@@ -220,9 +213,8 @@ def _has_caught_up(repository: Mapping[str, Any], me: str, targets: dict[str, in
     replicas = {each["node_id"]: each for each in repository["replicas"]}
     if me not in replicas:
         return bool(replicas)  # the list is empty if no node has answered
-    target = targets.setdefault(
-        repository["repo_id"], max(each.get("version") or 0 for each in replicas.values())
-    )
+    newest = max(each.get("version") or 0 for each in replicas.values())
+    target = targets.setdefault(repository["repo_id"], newest)
     state = replicas[me]["state"]
     version = replicas[me].get("version") or 0
     return state in ("current", "in doubt") or (state == "lagging" and version >= target)

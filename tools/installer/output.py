@@ -38,13 +38,8 @@ def run(what: str, command: Sequence[str | Path], timeout_s: float, **options: A
     except OSError as error:
         raise InstallError(f"{what}: {error}") from error
     if done.returncode:
-        lines = (
-            (done.stderr or done.stdout)
-            .decode(errors="replace")
-            .strip()
-            .splitlines()[-ERROR_LINES_MAX:]
-        )
-        raise InstallError(
-            f"{what}: " + ("\n".join(lines) or f"{command[0]} exited with {done.returncode}")
-        )
+        printed = (done.stderr or done.stdout).decode(errors="replace")
+        lines = printed.strip().splitlines()[-ERROR_LINES_MAX:]
+        reason = "\n".join(lines) or f"{command[0]} exited with {done.returncode}"
+        raise InstallError(f"{what}: {reason}")
     return str(done.stdout.decode(errors="replace"))

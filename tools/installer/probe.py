@@ -31,8 +31,9 @@ def main(path: Path, read_journal: bool) -> None:
         "node_id": config.node_id,
         "supported_level": _supported_level(),
         "journal_is_too_new": too_new,
+        "suspect_after_s": config.suspect_after_s,
     }
-    json.dump(found | {"suspect_after_s": config.suspect_after_s}, sys.stdout)
+    json.dump(found, sys.stdout)
 
 
 def _supported_level() -> int:

@@ -40,9 +40,8 @@ class Release:
 
     @property
     def python(self) -> Path:
-        return (
-            self.folder.parents[1] if self.folder.name == BY_PIP else self.folder
-        ) / "bin/python"
+        environment = self.folder.parents[1] if self.folder.name == BY_PIP else self.folder
+        return environment / "bin/python"
 
     @property
     def marker(self) -> Path:
@@ -112,7 +111,8 @@ class Releases:
     def activate(self, release: Release, *, keep_previous: bool) -> None:
         """Switches to the release.
         The active release becomes the previous one, unless ``keep_previous`` is set."""
-        if (active := self.active) != release:
+        active = self.active
+        if active != release:
             if active and not self.launcher.is_symlink():
                 self._adopt(active)
             if active and not (keep_previous and self.previous):

@@ -42,6 +42,7 @@ class Service:
             if os.path.isdir("/run/systemd/system"):
                 raise
             return None
+
         pairs = [line.partition("=")[::2] for line in shown.splitlines()]
         values = dict(pairs)
         if values["LoadState"] in ("not-found", "masked"):
@@ -54,19 +55,19 @@ class Service:
                 "the unit does not run gitquorum serve --config FILE; check it with: "
                 f"systemctl cat {UNIT}"
             )
+
         words = shlex.split(values.get("Environment", ""))
         environment = dict(word.partition("=")[::2] for word in words)
         for name, value in pairs:
             if name == "EnvironmentFiles" and value:
                 environment |= _read_variables(Path(value.rpartition(" (")[0]))
-        user = values.get("User") or "root"
         return cls(
-            values["ActiveState"],
-            int(values["MainPID"]),
-            user,
-            Path(started[1]),
-            Path(started[2]),
-            environment,
+            state=values["ActiveState"],
+            pid=int(values["MainPID"]),
+            user=values.get("User") or "root",
+            program=Path(started[1]),
+            config=Path(started[2]),
+            environment=environment,
         )
 
     @property
@@ -84,9 +85,10 @@ class Service:
         """Runs a command as the node's user.
         That user can write the node's folder, so root does not read it."""
         try:
-            account = (
-                pwd.getpwuid(int(self.user)) if self.user.isdecimal() else pwd.getpwnam(self.user)
-            )
+            if self.user.isdecimal():
+                account = pwd.getpwuid(int(self.user))
+            else:
+                account = pwd.getpwnam(self.user)
         except KeyError:
             raise InstallError(
                 f"the unit's user {self.user} does not exist; check it with: systemctl cat {UNIT}"

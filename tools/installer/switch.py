@@ -27,7 +27,8 @@ class Switch:
     wait_s: float
 
     def run(self) -> None:
-        if service := Service.find():
+        service = Service.find()
+        if service:
             self._move(service)
         else:
             self.releases.activate(self.target, keep_previous=self.back)
@@ -51,14 +52,13 @@ class Switch:
                 f"systemctl edit --full {UNIT}"
             )
         me, suspect_after_s, status = self._check(service)
-        # A release with which the node never worked must not replace the last one with which it
-        # did.
+        # A release with which the node never worked must not replace the last working one.
         keep_previous = self.back or (
             self.releases.unconfirmed.exists() and not status.is_ready(me)
         )
         restarts = not service.is_stopped and not self._is_running(service)
-        # Going back is the repair for a node that is down, so it does not depend on the other
-        # nodes.
+
+        # Going back repairs a node that is down, so it does not depend on the other nodes.
         if restarts and not self.force and (status.health(me) or not self.back):
             try:
                 cluster.await_turn(partial(Status.read, self.target, service), me)
@@ -68,6 +68,7 @@ class Switch:
                     f"{self._command} FORCE=1"
                 )
                 raise InstallError(f"{error}\n{advice}", error.code) from error
+
         self.releases.activate(self.target, keep_previous=keep_previous)
         if service.is_stopped:
             say(
@@ -117,7 +118,11 @@ class Switch:
             pid = _pid()
             read = partial(Status.read, self.target, service)
             cluster.await_current(
-                read, me, lambda: not pid or _pid() != pid, self.wait_s, suspect_after_s
+                read,
+                me,
+                has_exited=lambda: not pid or _pid() != pid,
+                wait_s=self.wait_s,
+                unreported_s=suspect_after_s,
             )
         except InstallError as error:
             # Releases before 0.5.0 need the folder.
