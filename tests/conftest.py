@@ -17,8 +17,11 @@ import pytest
 import structlog
 from hypothesis import HealthCheck, settings
 
-from tests.support import long_shares
-from tests.support.route_fields import sharing_route_fields
+# Failed assertions in the shared helpers then show their values. This must precede their import.
+pytest.register_assert_rewrite("tests.support")
+
+from tests.support import long_shares  # noqa: E402
+from tests.support.route_fields import sharing_route_fields  # noqa: E402
 
 # Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be
 # that slow.
@@ -179,12 +182,8 @@ def pytest_deselected(items: Sequence[pytest.Item]) -> None:
     slow = [item for item in items if item.get_closest_marker("slow")]
     if slow and slow[0].config.getoption("markexpr") == "not slow":
         for folder, number in sorted(Counter(folder_of(item.nodeid)[0] for item in slow).items()):
-            _notes[
-                (
-                    f"slow tests left out of {folder}: {number}; to run them: "
-                    f".venv/bin/pytest -m slow {folder}"
-                )
-            ] = None
+            command = f".venv/bin/pytest -m slow {folder}"
+            _notes[f"slow tests left out of {folder}: {number}; to run them: {command}"] = None
 
 
 def pytest_collection_finish(session: pytest.Session) -> None:
