@@ -370,8 +370,8 @@ def main() -> int:
         for name in dict.fromkeys(options.cases or CASES):
             cases[name] = _on_cluster(CASES[name], folder / name, options.broker, library)
             _report(name, cases[name], options.json)
-            case = CASES[name] if options.baseline else None
-            if isinstance(case, Load) and not case.fault:
+            case = CASES[name]
+            if options.baseline and isinstance(case, Load) and not case.fault:
                 baselines[name] = _on_baseline(case, folder / f"{name}-baseline")
                 _report("  git http-backend", baselines[name], options.json)
     failed = [
@@ -428,12 +428,8 @@ def _report(name: str, seen: dict[str, Any], as_json: bool) -> None:
         )
         for kind, each in seen["commands"].items()
     ]
-    lines = [
-        (
-            f"{name:27} "
-            f"{'; '.join([*parts, *(f'{value} {what}' for what, value in seen['figures'].items())])}"
-        )
-    ]
+    figures = [f"{value} {what}" for what, value in seen["figures"].items()]
+    lines = [f"{name:27} {'; '.join([*parts, *figures])}"]
     lines += [
         f"    {times} x {error}"
         for each in seen["commands"].values()

@@ -122,10 +122,8 @@ def _watch(cluster: Lab, repository: str, done: Pushed) -> tuple[str, float]:
                 for request in change["requests"]:
                     if any(update["new"] == done.new for update in request["updates"]):
                         txn = request["transaction_id"]
-        if (
-            txn
-            and (outcome := cluster.local(other, f"/transactions/{txn}").get("outcome")) in CERTAIN
-        ):
+        outcome = cluster.local(other, f"/transactions/{txn}").get("outcome") if txn else None
+        if txn and outcome in CERTAIN:
             return str(outcome), time.monotonic() - done.ended_at
         time.sleep(0.02)
     raise AssertionError(f"not settled after {SETTLED_TIMEOUT_S} s: {done}")

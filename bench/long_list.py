@@ -1,10 +1,12 @@
 """``python -m bench.long_list PART``: operates a cluster with a long list of repositories while
 clients push.
 
-rejoin     one of four nodes loses its disk and rejoins, and another is drained. Every node must stay below 250 MiB. Names
-           without content have the three remaining nodes as their first voters, so the drain does not move them
-upgrade    a cluster of 0.3.0 is upgraded, and all nodes are killed while the list moves to disk. Every name, former name
-           and trashed repository must then resolve as before. ``--release`` is a checkout of 0.3.0 with its own ``.venv``
+rejoin     one of four nodes loses its disk and rejoins, and another is drained. Every node must
+           stay below 250 MiB. Names without content have the three remaining nodes as their first
+           voters, so the drain does not move them
+upgrade    a cluster of 0.3.0 is upgraded, and all nodes are killed while the list moves to disk.
+           Every name, former name and trashed repository must then resolve as before.
+           ``--release`` is a checkout of 0.3.0 with its own ``.venv``
 """
 
 import argparse

@@ -5,7 +5,8 @@ exceeds 1.5 times that of the smallest size.
 edit       changes a repository's description
 list       lists an ordinary account's repositories, right after an edit
 export     reads a page of 100 access records as an operator
-push       a small push; fetch is a clone of one commit. Both use an account whose role comes from a group
+push       a small push; fetch is a clone of one commit. Both use an account whose role comes
+           from a group
 cold       the same, right after an edit, with a token that the node has not read since it started
 flood      the same, while other clients keep sending unknown tokens
 

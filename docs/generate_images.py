@@ -42,7 +42,8 @@ ABOUT = {
 }
 
 README = """# wire
-Git speaks in *pkt-lines*: four digits for the length, then the bytes. This library reads and writes them.
+Git speaks in *pkt-lines*: four digits for the length, then the bytes. \
+This library reads and writes them.
 [The format](docs/format.md) has the details.
 
 ```python

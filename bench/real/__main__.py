@@ -3,7 +3,8 @@ and Gitea.
 
     make bench REPOSITORY=~/flask
     .venv/bin/python -m bench.real --repository ~/git --only first --before ../old-checkout
-    .venv/bin/python -m bench.real --before ../old-checkout --servers in-turn --pushes 30 --only push lone own large
+    .venv/bin/python -m bench.real --before ../old-checkout --servers in-turn --pushes 30 \\
+        --only push lone own large
 
 The parts farm and blobless are a build farm: 16 clients clone each new commit at once, with depth 1
 or without blobs. Clusters have three nodes, RabbitMQ, access rights and default settings. Nothing

@@ -14,9 +14,12 @@ GITEA = "gitea"
 ONE_NODE = "one-node"
 IN_TURN = "in-turn"
 
-LEGEND = f"""{PLAIN}: git http-backend without a password; {PASSWORD}: with one; {ONE_NODE}, {IN_TURN}: gitquorum, through
-one node or all three; before:…, before-2:…: the same, from other checkouts. In the SSH row, {PLAIN} and {PASSWORD}
-use HTTP, and `git init` creates their repositories. In the rows with TLS, {PLAIN} is behind nginx with TLS. In those
+LEGEND = f"""{PLAIN}: git http-backend without a password; {PASSWORD}: with one; \
+{ONE_NODE}, {IN_TURN}: gitquorum, through
+one node or all three; before:…, before-2:…: the same, from other checkouts. \
+In the SSH row, {PLAIN} and {PASSWORD}
+use HTTP, and `git init` creates their repositories. \
+In the rows with TLS, {PLAIN} is behind nginx with TLS. In those
 with sshd, OpenSSH takes its place. For a large file, its time is that of a download from nginx."""
 
 Cells = Mapping[str, Mapping[str, Cell]]

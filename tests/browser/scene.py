@@ -18,7 +18,10 @@ CODE = "".join(
     f'def step_{number}(text):\n    # One step.\n    return text + "{number}"\n\n'
     for number in range(8)
 )
-PICTURE = '<svg xmlns="http://www.w3.org/2000/svg" width="900" height="40"><script>alert(4)</script><rect width="900" height="40"/></svg>'  # noqa: E501
+PICTURE = (
+    '<svg xmlns="http://www.w3.org/2000/svg" width="900" height="40">'
+    '<script>alert(4)</script><rect width="900" height="40"/></svg>'
+)
 
 README = f"""# Web
 The shop's front end. See [the code](src/pkt.py), `make` and [a site](https://example.org/).

@@ -97,7 +97,8 @@ checks."""
 TWO_VIEWS = VIEWS[::2]
 """Both widths and both themes, but not every combination."""
 
-AXE = """async (options) => (await axe.run({...options, preload: false, resultTypes: ["violations"]})).violations.map(
+AXE = """async (options) => (await axe.run({...options, preload: false, \
+resultTypes: ["violations"]})).violations.map(
     (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
 WAYS = (
     "[...document.querySelectorAll('a, "
@@ -116,13 +117,15 @@ SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
 # Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The
 # "l" key selects lines.
 CONTROLS = """() => {
-    const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, textarea, summary")];
+    const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, \
+textarea, summary")];
     window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
     unreached.delete(document.activeElement);
     document.addEventListener("focusin", ({target}) => {
         if (getComputedStyle(target).outlineStyle !== "none") unreached.delete(target);
     });
-    const withinDates = 3 * document.querySelectorAll("[type=date]").length;  // month, day, year and the picker are four stops
+    const withinDates = 3 * document.querySelectorAll("[type=date]").length; \
+ // month, day, year and the picker are four stops
     return unreached.size + withinDates + document.querySelectorAll("[tabindex='0']").length;
 }"""
 

@@ -33,7 +33,7 @@ _FAILED = pytest.StashKey[bool]()
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> Iterator[None]:
     """Records a failure, so that the cluster fixture can print the logs."""
     report = yield
-    item.stash[_FAILED] = item.stash.get(_FAILED, False) or report.failed  # type: ignore[attr-defined]
+    item.stash[_FAILED] = item.stash.get(_FAILED, False) or report.failed
     return report
 
 

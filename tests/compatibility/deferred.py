@@ -64,7 +64,8 @@ def check_deferred(cluster):
 def unsynced_packs(cluster, node, name):
     """Counts the packs that a stopped node's journal keeps for versions that are not synced."""
     query = """
-        SELECT count(DISTINCT sha256) FROM inline_packs JOIN pack_uses USING (sha256) JOIN registers USING (repository)
+        SELECT count(DISTINCT sha256) FROM inline_packs JOIN pack_uses USING (sha256) JOIN \
+registers USING (repository)
         WHERE repository = ? AND pack_uses.version > synced
     """
     with tempfile.TemporaryDirectory() as folder:  # opening the original would checkpoint its log

@@ -9,7 +9,8 @@
                     and its outpost has an unsent push.
     listed.tar.xz   From level 3. Like clean.tar.xz, but with so many records that the list of
                     repositories is on disk.
-    deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes; see ``deferred.py``.
+    deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes;
+                    see ``deferred.py``.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
                     describes them.
 

@@ -98,7 +98,8 @@ def _upload(cluster, name, release, query, content=None, content_type="applicati
     """Uploads an asset, and returns its path."""
     path = f"/api/v3{release}/assets?name={query}"
     content = content or random.randbytes(300)
-    return f"/repos/{name}/releases/assets/{cluster.write(2, 'POST', path, content, {'Content-Type': content_type})['id']}"
+    asset = cluster.write(2, "POST", path, content, {"Content-Type": content_type})
+    return f"/repos/{name}/releases/assets/{asset['id']}"
 
 
 def _shipped(cluster, name="acme/shipped"):

@@ -185,7 +185,10 @@ def _copy(source, target, old, new):
                 ignore=_without_alternates,
             )
             for path in (target / name).rglob("*"):
-                if path.is_file() and old in (content := path.read_bytes()):
+                if not path.is_file():
+                    continue
+                content = path.read_bytes()
+                if old in content:
                     assert "data" not in path.relative_to(target).parts, path
                     path.write_bytes(content.replace(old, new))
 

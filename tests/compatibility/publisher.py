@@ -111,11 +111,7 @@ class Publisher:
         tag = self._choose(tag for tag, assets in self.assets.items() if assets)
         if tag:
             asset = random.choice(list(self.assets[tag]))
-            self._request(
-                tag,
-                "DELETE",
-                f"/releases/assets/{asset}",
-            )
+            self._request(tag, "DELETE", f"/releases/assets/{asset}")
             del self.assets[tag][asset]
         return tag
 

@@ -51,7 +51,7 @@ RUN cd /var/cache/wheels && ls *.lock | xargs -n 1 python3 -m pip download --qui
  && python3 -m pip config --global set global.no-index true
 ENV container=docker
 CMD ["sh", "-c", "umount -R /sys/fs/cgroup && exec /sbin/init"]
-"""
+"""  # noqa: E501
 """Docker mounts the container's control groups read-only.
 If they are not mounted, systemd mounts them itself."""
 

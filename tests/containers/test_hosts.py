@@ -49,7 +49,8 @@ _READ_INSPECT_QUEUE = """
 import ssl, tomllib, pika
 with open("/srv/gitquorum/node.toml", "rb") as file:
     broker = pika.URLParameters(tomllib.load(file)["amqp_url"])
-broker.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile="/etc/rabbitmq/cert.pem"), broker.host)
+broker.ssl_options = pika.SSLOptions(ssl.create_default_context(cafile="/etc/rabbitmq/cert.pem"), \
+broker.host)
 with pika.BlockingConnection(broker) as connection:
     channel = connection.channel()
     for _ in range(channel.queue_declare("gitquorum.inspect", passive=True).method.message_count):

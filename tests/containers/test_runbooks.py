@@ -109,7 +109,8 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
     operator.found("--ssh")
     for name in SERVERS:
         hosts[name].run(
-            f"""sed -i '1i hook_targets = ["{RECEIVER}"]' /srv/gitquorum/node.toml; systemctl restart gitquorum"""
+            f"""sed -i '1i hook_targets = ["{RECEIVER}"]' /srv/gitquorum/node.toml; """
+            f"""systemctl restart gitquorum"""
         )
     operator.assert_healthy()
     add = f"gitquorum hook add ci {RECEIVER}/events --repos {REPOSITORY} --format github --json"

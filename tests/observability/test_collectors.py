@@ -42,8 +42,10 @@ module(load="imfile")
 module(load="omelasticsearch")
 template(name="line" type="string" string="%msg%")
 input(type="imfile" file="{folder}/lines" tag="gitquorum")
-if $syslogtag == "gitquorum" then action(type="omelasticsearch" server="127.0.0.1" serverport="{port}" searchIndex="gitquorum"
-  searchType="" template="line" bulkmode="on" errorFile="{folder}/refused" action.resumeRetryCount="-1")
+if $syslogtag == "gitquorum" then action(type="omelasticsearch" server="127.0.0.1" \
+serverport="{port}" searchIndex="gitquorum"
+  searchType="" template="line" bulkmode="on" errorFile="{folder}/refused" \
+action.resumeRetryCount="-1")
 """
 
 

@@ -31,7 +31,8 @@ DECIDED = 'phase_seconds_count{phase="decide"}'
 
 ELSEWHERE = {
     "tests/integration/telemetry/test_readings.py": """access_age_seconds alarms behind_seconds
-        certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total gate_waiting repository_bytes""",
+        certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total \
+gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
     "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/membership/test_upgrade.py": "level",

@@ -1,8 +1,10 @@
 """Breaks a real cluster in four ways, and waits until each alert reaches a receiver through
 Prometheus and Alertmanager.
 
-    python -m tests.observability.wake                # the real durations: about 20 minutes, nearly all of it waiting
-    python -m tests.observability.wake --times 15     # every duration divided by 15, as the test runs it
+    # The real durations: about 20 minutes, nearly all of it waiting:
+    python -m tests.observability.wake
+    # Every duration divided by 15, as the test runs it:
+    python -m tests.observability.wake --times 15
 
 The faults are: a node is down, there is no quorum, a disk is 90 % full, and one push in
 ``--one-in`` fails for a missing pre-receive hook. Then everything is repaired, and the receiver

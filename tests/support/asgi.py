@@ -45,11 +45,13 @@ async def ask(
         body = json.dumps(json_body).encode()
         given.append(("content-type", "application/json"))
     pieces = [body] if isinstance(body, bytes) else list(body)
-    if not {name.lower() for name, _ in given} & {"content-length", "transfer-encoding"}:
+    names = {name.lower() for name, _ in given}
+    if not names & {"content-length", "transfer-encoding"}:
         if not isinstance(body, bytes) or then != "silence":
             given.append(("transfer-encoding", "chunked"))
         elif body:
             given.append(("content-length", str(len(body))))
+
     answer = Answer()
     finished = asyncio.Event()
 

@@ -10,7 +10,8 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation members ms pause_s refs
+NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation \
+members ms pause_s refs
 repositories requests seconds status times together together_max tries unsynced version"""
 
 TYPES = (

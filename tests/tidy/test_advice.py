@@ -41,7 +41,8 @@ def test_advice_names_only_commands_that_exist():
 
 
 COMMAND = re.compile(
-    r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)"""
+    r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )"""
+    r"""gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)"""
 )
 DOCSTRING = re.compile(r'""".*?"""', re.DOTALL)
 STRING = re.compile(r'"([^"\n]*)"')
@@ -70,7 +71,8 @@ FOR_ANYONE = (
     "api/github",
 )
 PRIVILEGED = re.compile(
-    r"gitquorum (doctor|audit|upgrade|node|verify|access export|user (add|link)|group (add|rename|remove))"
+    r"gitquorum (doctor|audit|upgrade|node|verify|access export"
+    r"|user (add|link)|group (add|rename|remove))"
 )
 ONLY_ADMINS_SEE = "there is no account or group", "check the spelling, or add it with"
 LIMIT = re.compile(r"(?i)too (many|large|long)\b|is full\b")

@@ -7,7 +7,8 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 
 READS = re.compile(
-    r"\btime\.time(_ns)?\b|\b(datetime|date)\.(now|utcnow|today)\b|\btime\.(gmtime|localtime)\(\)|\btime\.strftime\([^,]*\)"
+    r"\btime\.time(_ns)?\b|\b(datetime|date)\.(now|utcnow|today)\b"
+    r"|\btime\.(gmtime|localtime)\(\)|\btime\.strftime\([^,]*\)"
     r"|from time import .*\btime\b|\bown_ms\(\)|\bSystemClock\("
 )
 

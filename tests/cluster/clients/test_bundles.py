@@ -36,8 +36,10 @@ ASKS_FOR_BUNDLES = version_of(subprocess.check_output([GIT, "--version"], text=T
 NGINX = """
 {user} daemon off; pid nginx.pid; events {{}}
 http {{
-  log_format sizes '$uri $upstream_cache_status $bytes_sent $upstream_bytes_received'; access_log access.log sizes;
-  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  log_format sizes '$uri $upstream_cache_status $bytes_sent $upstream_bytes_received'; \
+access_log access.log sizes;
+  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; \
+uwsgi_temp_path tmp;
   {documented}
 }}
 """

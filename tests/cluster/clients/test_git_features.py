@@ -534,10 +534,10 @@ def test_pushing_and_cloning_100_mib_keeps_node_memory_bounded(
         )
     own = memory.growth(memory.peak)
     with_git = memory.growth(memory.peak_with_git)
-    print(
+    print(  # noqa: T201
         f"100 MiB: push {push.seconds:.1f} s, clone {cloned_s:.1f} s, MiB grown {own}, "
         f"with git {with_git}"
-    )  # noqa: T201
+    )
     assert max(own.values()) < 80, own
     assert max(with_git.values()) < 160, with_git
     assert Work(tmp_path / "copy").tip("main") == work.tip()

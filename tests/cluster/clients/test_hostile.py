@@ -397,10 +397,10 @@ def test_two_hundred_misbehaving_clients_do_not_delay_a_push(rabbitmq: Cluster, 
     assert all(status.startswith(b"4") or status == b"503" for status in statuses), statuses
     assert not any(b"Traceback" in answer for answer in crowd.answers)
     assert "Traceback" not in rabbitmq.log(1)
-    print(
+    print(  # noqa: T201
         f"crowd: {len(crowd.closed_after)} of 200 cut off, "
         f"latest after {max(crowd.closed_after.values()):.1f} s; statuses"
-    )  # noqa: T201
+    )
     print(f"{sorted(statuses)}; grown {grown / MIB:.1f} MiB")  # noqa: T201
     assert rabbitmq.agree(name) == 5
 

@@ -100,7 +100,7 @@ def test_a_recreated_repository_continues_its_earlier_history(
     assert deleted.json["version"] == 4
     for node in NODES:
         problem(get(rabbitmq, node, f"/repos/{name}"), 404, "repository-absent")
-        wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 60, "its files are gone")  # type: ignore[misc]
+        wait(lambda node=node: not rabbitmq.bare(node, name).exists(), 60, "its files are gone")
     problem(call(rabbitmq.url(1), "DELETE", f"/repos/{name}"), 404, "repository-absent")
     assert "not found" in work.git("push", rabbitmq.url(1, name), "HEAD:main", ok=False).err
     again = create(rabbitmq, 1, name)
@@ -209,7 +209,7 @@ def test_refs_are_paged_in_order_with_their_peeled_targets(rabbitmq: Cluster, wo
 
 
 def certificate_of(shown: dict[str, Any]) -> Certificate:
-    round_, node, attempt = re.fullmatch(r"(\d+)\.(.+)\.(\d+)", shown["ballot"]).groups()  # type: ignore[union-attr]
+    round_, node, attempt = re.fullmatch(r"(\d+)\.(.+)\.(\d+)", shown["ballot"]).groups()
 
     def vote(each: dict[str, Any]) -> SignedVote:
         return SignedVote(

@@ -24,7 +24,8 @@ from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
 
-JARS = """org.eclipse.jgit org.eclipse.jgit.pgm org.eclipse.jgit.lfs org.eclipse.jgit.http.apache org.eclipse.jgit.archive
+JARS = """org.eclipse.jgit org.eclipse.jgit.pgm org.eclipse.jgit.lfs org.eclipse.jgit.http.apache \
+org.eclipse.jgit.archive
 args4j jsch slf4j-api slf4j-nop javaewah commons-compress httpclient httpcore"""
 """JGit's class path.
 It is listed here because Debian's ``jgit`` script omits ``org.eclipse.jgit.lfs``."""
@@ -39,7 +40,8 @@ if step == "clone":
 else:
     repository = pygit2.Repository("copy")
     repository.remotes["origin"].fetch(callbacks=callbacks)
-    repository.remotes.create("other", other).push(["refs/heads/main:refs/heads/theirs"], callbacks=callbacks)
+    repository.remotes.create("other", other).push(["refs/heads/main:refs/heads/theirs"], \
+callbacks=callbacks)
 """
 
 

@@ -122,10 +122,10 @@ def test_a_push_needs_two_of_three_nodes_and_restarted_nodes_catch_up(
     cluster.start(3)
     with timed() as seconds:
         cluster.agree(name, timeout_s=10)
-        print(
+        print(  # noqa: T201
             f"\n{cluster.broker}: refused after {waited_s:.2f} s; "
             f"equal {seconds():.2f} s after both served again"
-        )  # noqa: T201
+        )
         assert seconds() < 10
     for node in NODES:
         assert cluster.refs(node, name)["refs/heads/main"] in (second, third)
@@ -245,10 +245,10 @@ def test_tx_show_eventually_reports_the_outcome_of_an_in_doubt_push(
     cluster.agree(name)
     # Excludes the command's startup time.
     settled_s = datetime.fromisoformat(str(shown["settled_at"])).timestamp() - back_at
-    print(
+    print(  # noqa: T201
         f"\n{cluster.broker}: unknown after {waited_s:.2f} s, "
         f"{shown['outcome']} after {settled_s:.2f} s"
-    )  # noqa: T201
+    )
     assert settled_s < 12
     assert shown["settled_by"], shown
     held = where(cluster, name, doubtful)

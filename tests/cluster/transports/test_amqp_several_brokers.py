@@ -72,7 +72,7 @@ async def test_next_broker_is_used_when_the_current_one_dies(
             0.02,
         )
         assert isinstance(await one.ask(TWO, claim(round_=2)), Refused)
-        print(
+        print(  # noqa: T201
             f"\nthe next broker was in use {time.monotonic() - began:.2f} s after the "
             "first was killed"
-        )  # noqa: T201
+        )

@@ -116,8 +116,8 @@ def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node
     interrupt(node, folder, "rebuild.upload_all")
     node.do("PATCH", "/access", {"ada": {"kind": "user"}})
     backup(node.url, folder, 1, Recorder())
+    output = Recorder()
     with pytest.raises(CommandError, match="run the commands above"):
-        output = Recorder()
         restore(node.url, folder, output, number=2)
     assert output.said[-1].endswith(f"run: gitquorum restore {folder} --number 1 --only {NAMES[0]}")
     restore(node.url, folder, Recorder())

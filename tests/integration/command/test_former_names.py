@@ -39,25 +39,36 @@ PRESENT = {
 }
 
 READS = """
-    repo list --owner {group} | repo show {repo} | repo where {repo} | repo access {repo} | repo outposts {repo}
-    repo conflicts {repo} | repo protect {repo} | repo protect {group} | repo job {repo} | repo search {repo} text
-    repo reflog {repo} | lfs missing {repo} | hook list --repo {repo} | quota show {repo} | quota show {group}
-    group list {group} | token list --user {user} | token list --repo {repo} | key list --user {user} | key list --repo {repo}
+    repo list --owner {group} | repo show {repo} | repo where {repo} | repo access {repo} | \
+repo outposts {repo}
+    repo conflicts {repo} | repo protect {repo} | repo protect {group} | repo job {repo} | \
+repo search {repo} text
+    repo reflog {repo} | lfs missing {repo} | hook list --repo {repo} | quota show {repo} | \
+quota show {group}
+    group list {group} | token list --user {user} | token list --repo {repo} | \
+key list --user {user} | key list --repo {repo}
     access log {user}
 """
 """These print the same under both names."""
 FOLLOWING = """
-    repo fork {repo} root/fork | repo grant {repo} {user} read | repo edit {repo} --about x | repo undelete {gone}
+    repo fork {repo} root/fork | repo grant {repo} {user} read | repo edit {repo} --about x | \
+repo undelete {gone}
     repo protect {repo} topic --push {user} | quota set {repo} 1GB
-    hook add all https://ci.example.org/ --repos {group}/* | token create ci --repo {repo} | token rotate ci --repo {repo}
-    token revoke ci --repo {repo} --yes | group set testers {user} write | repo rename {repo} corp/shop
+    hook add all https://ci.example.org/ --repos {group}/* | token create ci --repo {repo} | \
+token rotate ci --repo {repo}
+    token revoke ci --repo {repo} --yes | group set testers {user} write | \
+repo rename {repo} corp/shop
 """
 REFUSED = """
-    repo create {group}/new | repo delete {repo} --yes | quota set {group} 1GB | user add {user} | user edit {user} --admin
-    user rename {user} x | user link {user} sso 1 | user unlink {user} sso | user disable {user} --yes | user enable {user}
-    user remove {user} --yes | user remove root --hand-over {user} --dry-run | group add {group} | group rename {group} x
+    repo create {group}/new | repo delete {repo} --yes | quota set {group} 1GB | user add {user} | \
+user edit {user} --admin
+    user rename {user} x | user link {user} sso 1 | user unlink {user} sso | \
+user disable {user} --yes | user enable {user}
+    user remove {user} --yes | user remove root --hand-over {user} --dry-run | group add {group} | \
+group rename {group} x
     group edit {group} --writers-create | group set {group} root read | group remove {group} --yes
-    token create x --user {user} | token rotate all --user {user} | token revoke all --user {user} --yes
+    token create x --user {user} | token rotate all --user {user} | \
+token revoke all --user {user} --yes
     key add {key} --user {user} | key remove laptop --user {user} --yes | repo protect {group} main
 """
 """These say that there was a rename."""
@@ -89,7 +100,8 @@ PARAMETERS = {
 }
 """The query parameters of REST that take a name."""
 OTHER_PARAMETERS = """
-    action cursor dry_run entries hand_over ignore_case incomplete limit path q ref regex rev revoke role since until
+    action cursor dry_run entries hand_over ignore_case incomplete limit path q ref regex rev \
+revoke role since until
 """
 BY_ID = ("/-/trash/", "/-/copies/", "/-/stored/", "/snapshots/", "/scrub/", "/repair/")
 
@@ -327,5 +339,6 @@ async def test_routes_and_pages_answer_alike_under_a_former_name(tmp_path, capsy
             for each in (await api.get("/repos/acme/web/history"))["changes"]
             if each["kind"] == "update"
         )
-        path = f"/transactions/{push['requests'][0]['transaction_id']}?repo=corp/site&base={push['version'] - 1}"
+        txn_id = push["requests"][0]["transaction_id"]
+        path = f"/transactions/{txn_id}?repo=corp/site&base={push['version'] - 1}"
         assert (await api.get(path))["name"] == "corp/site"

@@ -212,8 +212,8 @@ def test_a_connection_error_is_retried_a_limited_number_of_times(
         silent.bind(("127.0.0.1", 0))
         if listens:
             silent.listen()
+        waits = Waits()
         with pytest.raises(CommandError, match=f"{said}; try again later"):
-            waits = Waits()
             SourceApi("", Recorder(), waits).get(f"http://127.0.0.1:{silent.getsockname()[1]}")
     assert waits.seconds == [1, 2, 4, 8, 16]
 

@@ -335,8 +335,8 @@ def test_an_import_refuses_invalid_ref_names_unless_told_to_skip_them(node, name
     path = node.work(name)
     tip = node.git("rev-parse", "HEAD", cwd=path).out.strip()
     (path / ".git/packed-refs").write_bytes(b"%b refs/heads/%b\n" % (tip.encode(), branch))
+    output = Recorder()
     with pytest.raises(CommandError, match=f"--skip-invalid-refs\n.*{reason}"):
-        output = Recorder()
         import_(address(node), str(path), f"team/{name}", output)
     assert not output.said
     report = import_(address(node), str(path), f"team/{name}", output, skip_invalid_refs=True)

@@ -24,9 +24,9 @@ from tests.support.in_process.garbage import (
     held_up,
     mark,
     names,
-    short_delays,
+    short_delays,  # noqa: F401
     swept,
-)  # noqa: F401
+)
 from tests.support.in_process.repacked import push
 from tests.support.in_process.runtime import A, B, InProcessCluster
 from tests.support.values.git import MAIN, NAME, Thing, history

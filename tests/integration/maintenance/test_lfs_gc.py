@@ -70,7 +70,7 @@ async def swept(cluster: InProcessCluster, *, now: bool = True, orphans: bool = 
     ],
 )
 def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_one: bool) -> None:
-    assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)  # type: ignore[operator]
+    assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)
 
 
 @pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])

@@ -255,7 +255,8 @@ async def test_hidden_packs_and_stray_packs_are_deleted_only_when_they_are_old(
         await until(
             lambda: sum(file.endswith(".replaced") for file in files(cluster, A)) == 4, every_s=0.02
         )
-        insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None  # type: ignore[method-assign]  # as a restart forgets it
+        # A restart also forgets the obsolete packs.
+        insides.packing(cluster[A].runtime)._obsolete_in = lambda *_: None
         insides.packing(cluster[A].runtime)._obsolete_at.clear()
         await asyncio.sleep(0.5)
         assert len(files(cluster, A)) == 10

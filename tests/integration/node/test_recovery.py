@@ -117,7 +117,7 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
                 raise StorageError("power cut")
             return await write(op, **kwargs)  # type: ignore[arg-type]
 
-        journal.write = lambda op, **kwargs: asyncio.ensure_future(write_one(op, **kwargs))  # type: ignore[method-assign, assignment]
+        journal.write = lambda op, **kwargs: asyncio.ensure_future(write_one(op, **kwargs))
         await cluster[C].start()
         await cluster.settle(3)
         assert (await cluster[C].replica()).register.position.version == 2

@@ -65,7 +65,8 @@ async def test_an_internal_repository_is_read_by_every_account_and_by_nothing_el
             == await names(guest, f"{listed}?type=internal")
             == []
         )
-        query = """{search(query:"user:acme is:internal",type:REPOSITORY,first:9){nodes{...on Repository{name visibility}}}
+        query = """{search(query:"user:acme is:internal",type:REPOSITORY,first:9){nodes{...on \
+Repository{name visibility}}}
             organization(login:"acme"){repositories(first:9,privacy:PRIVATE){nodes{name}}}}"""
         found = (await ada("POST", "/api/graphql", {"query": query})).json["data"]
         assert found["search"]["nodes"] == [{"name": "wiki", "visibility": "INTERNAL"}]

@@ -102,7 +102,7 @@ async def test_a_push_must_satisfy_the_rules_of_the_owner_and_of_the_repository(
 
 
 @simulated
-async def test_only_an_admin_of_the_owner_can_move_a_repository_or_its_default_branch_away_from_the_rules():
+async def test_only_an_owners_admin_can_move_a_repository_or_its_head_away_from_the_rules():
     async with InProcessCluster(access="tokens", trash_days=7) as cluster:
         c = Company(cluster)
         await c.begin({"HEAD": {"push": ["qa", "admin"]}})
@@ -212,7 +212,7 @@ async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
 
 
 @simulated
-async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_the_repository_that_it_has_created():
+async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_a_repository_it_created():
     async with InProcessCluster(access="tokens") as cluster:
         c = Company(cluster)
         await c.begin({"refs/heads/release/*": {"push": ["qa"]}})

@@ -253,9 +253,8 @@ class Accidents:
     def rename(self):
         live = self._ledger.live
         new = f"acme/renamed-{next(self._numbers)}"
-        if not live or not self._command(
-            "repo", "rename", name := self._rng.choice(sorted(live)), new
-        ):
+        name = self._rng.choice(sorted(live)) if live else None
+        if not live or not self._command("repo", "rename", name, new):
             return False
         live[new] = live.pop(name)
         return True

@@ -161,7 +161,10 @@ class Seed:
 
     def _cause_accidents(self, number):
         for name in self._rng.choices(list(WEIGHTS), list(WEIGHTS.values()), k=4 * number):
-            if self._cause(name) and (name == LAST or not (number := number - 1)):
+            if not self._cause(name):
+                continue
+            number -= 1
+            if name == LAST or not number:
                 return
 
     def _cause(self, name):

@@ -1,7 +1,8 @@
 """Injects every fault at every point of every script, and checks the disk afterwards.
 
     python -m tests.longruns.crash.steps --workers 2           everything
-    python -m tests.longruns.crash.steps --script push-small --fault kill --call fsync --number 3     one run, for debugging
+    # One run, for debugging:
+    python -m tests.longruns.crash.steps --script push-small --fault kill --call fsync --number 3
 
 ``--share I/N`` selects every N-th point, starting with the I-th. The sample is evenly spread and
 the same each time.

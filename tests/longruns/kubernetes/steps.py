@@ -41,7 +41,8 @@ COREFILE = """.:53 {{
 """Like kubeadm's, whose time is 30 s. The page's public name leads to the Service."""
 
 KEEP_LOGS = """while sleep 3; do
-  for log in ~/node*/log/pods/dev_*/gitquorum/*.log; do pod=${log%/gitquorum/*}; ln "$log" "$0/${pod##*/}-${log##*/}"; done
+  for log in ~/node*/log/pods/dev_*/gitquorum/*.log; do pod=${log%/gitquorum/*}; \
+ln "$log" "$0/${pod##*/}-${log##*/}"; done
 done"""
 """The kubelet deletes a pod's log with the pod, so this script links the logs into the folder that
 it is given."""

@@ -312,9 +312,8 @@ async def _back(scene: Scene, number: int, before: int) -> int:
     second loss of data."""
     give_up_at = time.monotonic() + PATIENCE_S
     while time.monotonic() < give_up_at:
-        if (await scene.cluster.get(number, "/readyz"))[
-            0
-        ] == 200 and await scene.cluster.incarnation(number) > before:
+        readiness = await scene.cluster.get(number, "/readyz")
+        if readiness[0] == 200 and await scene.cluster.incarnation(number) > before:
             return 1
         await asyncio.sleep(0.3)
     raise RuntimeError(
@@ -562,7 +561,8 @@ async def queue_purge(scene: Scene) -> int:
 def _purge(cluster: FaultyCluster, number: int) -> int:
     at = cluster.rabbit.endpoints()
     assert at is not None, "the broker runs"
-    url = f"amqp://{ADMIN}:{quote(cluster.passwords[ADMIN])}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
+    password = quote(cluster.passwords[ADMIN])
+    url = f"amqp://{ADMIN}:{password}@127.0.0.1:{at.amqp_port}/{quote(VHOST, safe='')}"
     found = 0
     with (
         suppress(AMQPError, AMQPConnectorException),

@@ -106,7 +106,9 @@ class Repositories:
 
     def _new(self, owner: str, operations: int) -> Repository:
         number = len(self.all) + 1
-        name = f"{owner}/{NAME_PREFIXES[number % len(NAME_PREFIXES)]}{number}{'' if number % 2 else SHA256_SUFFIX}"
+        prefix = NAME_PREFIXES[number % len(NAME_PREFIXES)]
+        suffix = "" if number % 2 else SHA256_SUFFIX
+        name = f"{owner}/{prefix}{number}{suffix}"
         self.all.append(Repository(name, owner == "churn", operations))
         return self.all[-1]
 

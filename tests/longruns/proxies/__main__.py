@@ -253,11 +253,11 @@ def main() -> int:
         cluster.open()
         for number, (program, kind) in enumerate(runs):
             counts, problems = check(cluster, program, number, manual=kind == "manual")
-            print(
+            print(  # noqa: T201
                 f"{program}, {kind}:",
                 ", ".join(f"{counts[each]} {each}" for each in COLUMNS),
                 flush=True,
-            )  # noqa: T201
+            )
             for problem in problems:
                 print("  PROBLEM:", " ".join(problem.split())[:500], flush=True)  # noqa: T201
             failed |= bool(problems)

@@ -510,8 +510,8 @@ def main() -> int:
             given.count,
             given.seed,
             Path(folder),
-            lambda line: print(line, file=sys.stderr, flush=True),
-        )  # noqa: T201
+            lambda line: print(line, file=sys.stderr, flush=True),  # noqa: T201
+        )
     print(json.dumps(result, indent=2))  # noqa: T201
     return 1 if result["missed"] else 0
 

@@ -25,7 +25,8 @@ pid nginx.pid;
 events {{ worker_connections 1024; }}
 http {{
   access_log off;
-  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; \
+uwsgi_temp_path tmp;
   map $server_port $realm {{ default off; {password_port} git; }}
   server {{
     listen 127.0.0.1:{port} {ssl};
@@ -62,7 +63,8 @@ ListenAddress 127.0.0.1:{port}
 HostKey {root}/host_key
 AuthorizedKeysFile {root}/authorized_keys
 AuthenticationMethods publickey
-# The clients would otherwise choose a post-quantum exchange, which takes much longer than the one that the nodes offer.
+# The clients would otherwise choose a post-quantum exchange, \
+which takes much longer than the one that the nodes offer.
 KexAlgorithms curve25519-sha256
 AcceptEnv GIT_PROTOCOL
 SetEnv HOME={root}

@@ -66,36 +66,32 @@ _numbers = count(1)
 _forks = ForkServer()
 
 _CLIENT_COMMANDS = {
-    *(
-        "access",
-        "audit",
-        "backup",
-        "ca",
-        "dataloss",
-        "doctor",
-        "group",
-        "hook",
-        "init",
-        "key",
-        "kill",
-        "lfs",
-        "node",
-    ),
-    *(
-        "node-key",
-        "quota",
-        "repair",
-        "repo",
-        "restore",
-        "ssh",
-        "status",
-        "token",
-        "tx",
-        "upgrade",
-        "user",
-        "verify",
-        "whoami",
-    ),
+    "access",
+    "audit",
+    "backup",
+    "ca",
+    "dataloss",
+    "doctor",
+    "group",
+    "hook",
+    "init",
+    "key",
+    "kill",
+    "lfs",
+    "node",
+    "node-key",
+    "quota",
+    "repair",
+    "repo",
+    "restore",
+    "ssh",
+    "status",
+    "token",
+    "tx",
+    "upgrade",
+    "user",
+    "verify",
+    "whoami",
 }
 _SPAWNING_SUBCOMMANDS = {"import", "join", "mirror", "replace", "reset", "restart"}
 
@@ -169,7 +165,8 @@ def run_gitquorum(
         if not _forks.is_ready_for(env):
             return run([*COMMAND, *arguments], env, cwd, timeout_s, ok)
         with timed() as seconds:
-            return _checked(_forks.run([*COMMAND, *arguments], env, cwd, timeout_s), seconds(), ok)
+            done = _forks.run([*COMMAND, *arguments], env, cwd, timeout_s)
+            return _checked(done, seconds(), ok)
     from node.__main__ import main
 
     stdin, out, err = (
@@ -199,9 +196,8 @@ def _may_run_in_process(arguments: list[str]) -> bool:
         return False
     with suppress(RuntimeError):
         return not asyncio.get_running_loop()
-    return [thread for thread in threading.enumerate() if not thread.daemon] == [
-        threading.current_thread()
-    ]
+    threads = [thread for thread in threading.enumerate() if not thread.daemon]
+    return threads == [threading.current_thread()]
 
 
 # ---------------------------------------------------------------- git
@@ -360,11 +356,8 @@ class Cluster:
         if self.source.kind == "url":
             self._vhost = self._vhost or GivenVhost(self.source)
             return ("--broker", self._vhost.url)
-        return (
-            "--broker",
-            self.source.kind,
-            *(("--image", self.source.image) if self.source.image else ()),
-        )
+        image = ("--image", self.source.image) if self.source.image else ()
+        return ("--broker", self.source.kind, *image)
 
     @property
     def _container(self) -> docker.Container:
@@ -458,8 +451,8 @@ class Cluster:
         kept = {
             name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
         }
-        # Allows a non-TLS remote broker.
-        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open", "GITQUORUM_PLAINTEXT": "true"}
+        given = {"COLUMNS": "200", "GITQUORUM_ACCESS": "open"}
+        given["GITQUORUM_PLAINTEXT"] = "true"  # a remote broker may lack TLS
         # A repack caused by an earlier test could trigger a later test's fault point.
         given["GITQUORUM_JOIN_PACKS"] = "0"
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
@@ -492,7 +485,7 @@ class Cluster:
         for pid in pids:
             os.kill(pid, signal.SIGKILL)
         for pid in pids:
-            wait(lambda pid=pid: not is_alive(pid), PATIENCE_S, f"pid {pid} ends")  # type: ignore[misc]
+            wait(lambda pid=pid: not is_alive(pid), PATIENCE_S, f"pid {pid} ends")
 
     def start(self, *nodes: int) -> None:
         """Starts killed nodes in parallel, and returns when they are serving."""
@@ -621,12 +614,10 @@ class Cluster:
     def create(self, node: int = 1, label: str = "r") -> str:
         """Creates an empty repository; returns its name."""
         name = f"{label}/{self.broker}-{next(_numbers)}"
-        answer = self.post(
-            node,
-            "/repos",
-            {"repo_id": name}
-            | ({} if OBJECT_FORMAT == "sha1" else {"object_format": OBJECT_FORMAT}),
-        )
+        body = {"repo_id": name}
+        if OBJECT_FORMAT != "sha1":
+            body["object_format"] = OBJECT_FORMAT
+        answer = self.post(node, "/repos", body)
         assert answer.status == 201, answer
         return name
 
@@ -646,10 +637,8 @@ class Cluster:
             answer = self.local(node, path)
             assert answer.ok, answer
             found |= {ref["name"]: ref["oid"] for ref in answer.body["refs"]}
-            path = (
-                answer.body["next"]
-                and f"/repos/{name}/refs?limit=1000&cursor={answer.body['next']}"
-            )
+            cursor = answer.body["next"]
+            path = cursor and f"/repos/{name}/refs?limit=1000&cursor={cursor}"
         return found
 
     def replicas(self, node: int, name: str) -> dict[int, dict[str, Any]]:
@@ -681,19 +670,17 @@ class Cluster:
         asked = nodes or NODES
         histories: list[list[tuple[int, str, list[str]]]] = []
 
+        def history_of(node: int) -> list[tuple[int, str, list[str]]]:
+            changes = self.history(node, name)
+            return [(change["version"], change["digest"], txns_of(change)) for change in changes]
+
         def equal() -> bool:
             seen = self.replicas(asked[0], name)
             if {seen[node]["state"] for node in asked if node in seen} != {"current"}:
                 return False
             if len({seen[node]["digest"] for node in asked}) != 1:
                 return False
-            histories[:] = [
-                [
-                    (change["version"], change["digest"], txns_of(change))
-                    for change in self.history(node, name)
-                ]
-                for node in asked
-            ]
+            histories[:] = [history_of(node) for node in asked]
             # A change may be decided between two of these requests.
             longest = max(histories, key=len)
             assert all(history == longest[: len(history)] for history in histories), histories
@@ -744,8 +731,9 @@ class Cluster:
                 for name in (*folders, *files)
                 if name.startswith("tmp_") or name.endswith((".lock", ".part"))
             ]
-            in_place = bool(here.parts) and here.parts[0] in places
-            found |= {str(here / name) for name in (*unfinished, *(files if in_place else ()))}
+            found |= {str(here / name) for name in unfinished}
+            if here.parts and here.parts[0] in places:
+                found |= {str(here / name) for name in files}
         return found - {".lock"}
 
     @contextmanager
@@ -780,9 +768,8 @@ class Cluster:
         parts = [f"---- node-{node} ----\n" + tail(self._log(node), lines_max) for node in NODES]
         if self.source and self.source.kind == "docker":
             command = ["docker", "logs", "--tail", "15", self._container.name]
-            parts.append(
-                "---- broker ----\n" + run(command, os.environ, self.folder, 20, ok=False).said
-            )
+            ran = run(command, os.environ, self.folder, timeout_s=20, ok=False)
+            parts.append("---- broker ----\n" + ran.said)
         elif self.broker == "rabbitmq":
             parts.append(
                 "---- broker ----\n" + tail(self.home / "broker" / "log" / "broker.log", 15)
@@ -809,15 +796,15 @@ def free_port_range(count_: int) -> int:
     starting or killed leaves its port unbound."""
     chance = random.SystemRandom()
     while True:
-        first = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE) + chance.randrange(
-            METRICS_ABOVE - SSH_ABOVE - count_
-        )
+        thousands = chance.randrange(12_000, 30_000, 2 * METRICS_ABOVE)
+        first = thousands + chance.randrange(METRICS_ABOVE - SSH_ABOVE - count_)
+        ports = [
+            first + above + number
+            for above in (0, SSH_ABOVE, METRICS_ABOVE)
+            for number in range(count_)
+        ]
         with suppress(OSError):
-            for port in (
-                first + above + number
-                for above in (0, SSH_ABOVE, METRICS_ABOVE)
-                for number in range(count_)
-            ):
+            for port in ports:
                 with socket.socket() as probe:
                     probe.bind(("127.0.0.1", port))
             for above in (0, SSH_ABOVE):

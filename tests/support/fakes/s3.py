@@ -135,7 +135,10 @@ class _Handler(BaseHTTPRequestHandler):
                 for key in keys
                 if key.startswith(asked["prefix"]) and key > asked.get("continuation-token", "")
             ]
-            entry = f"<Contents><Key>%s</Key><Size>%d</Size><LastModified>{server.put_at}</LastModified></Contents>"
+            entry = (
+                f"<Contents><Key>%s</Key><Size>%d</Size>"
+                f"<LastModified>{server.put_at}</LastModified></Contents>"
+            )
             page = "".join(
                 entry % (key, len(server.objects[f"{path}/{key}"])) for key in keys[:PAGE]
             )

@@ -38,8 +38,7 @@ class Operated:
 @contextmanager
 def operated(folder, **settings):
     folder.mkdir(exist_ok=True)
-    with (
-        serve(folder, access="tokens", **settings) as server,
-        acting_with(node := Operated(server)),
-    ):
-        yield node
+    with serve(folder, access="tokens", **settings) as server:
+        node = Operated(server)
+        with acting_with(node):
+            yield node

@@ -247,6 +247,7 @@ class Box:
         if nodes.from_list:
             signer.set_keys(nodes.public_keys, nodes.retired_keys)
         nodes.subscribe(lambda: signer.set_keys(nodes.public_keys, nodes.retired_keys))
+
         adapters = Adapters(
             clock=self.clock,
             entropy=self._entropy,
@@ -269,7 +270,9 @@ class Box:
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,
         )
-        runtime = self._runtime = Runtime(config, adapters, grace_s=cluster.grace_s)
+
+        runtime = Runtime(config, adapters, grace_s=cluster.grace_s)
+        self._runtime = runtime
         cluster.epochs += 1
         cluster.network.attach(
             self.node, runtime.serving.on_question, runtime.serving.on_download, epochs
@@ -387,9 +390,8 @@ class InProcessCluster:
         node = NodeId(f"node-{count}")
         record = NodeRecord(f"http://127.0.0.1:{3000 + count}", (public_text(key),), **placement)
         self.added[node] = Member(id=node, url=record.url, public_keys=record.public_keys)
-        self.signers[node] = Keyring(
-            node, key, {each.id: each.public_keys for each in self.config(node).members}
-        )
+        public = {each.id: each.public_keys for each in self.config(node).members}
+        self.signers[node] = Keyring(node, key, public)
         self.boxes[node] = Box(self, node)
         self.nodes = (*self.nodes, node)
         await self[node].start()
@@ -399,13 +401,11 @@ class InProcessCluster:
         """Adds a node, and returns when it is active. ``placement`` sets its zone and weight."""
         node, record = await self.new_machine(**placement)
         await self[through].service.nodes.add("operator", node, record)
-        await until(
-            lambda: all(
-                self[each].runtime.nodes.state(node) == "active" for each in (through, node)
-            ),
-            60,
-            0.05,
-        )
+
+        def is_active() -> bool:
+            return all(self[each].runtime.nodes.state(node) == "active" for each in (through, node))
+
+        await until(is_active, timeout_s=60, every_s=0.05)
         return node
 
     async def drain(self, node: NodeId, through: NodeId = A) -> None:
@@ -510,9 +510,8 @@ def number(value: Oid) -> int:
 async def push_to(service, name, commands, pack=b"", *, by=None, **fields) -> Outcome:
     """Pushes as a client, which is anonymous by default.
     ``pack`` is bytes or a stream, and ``fields`` go into the request."""
-    request = PushRequest(
-        name, commands, stream(pack) if isinstance(pack, bytes) else pack, **fields
-    )
+    chunks = stream(pack) if isinstance(pack, bytes) else pack
+    request = PushRequest(name, commands, chunks, **fields)
     return await service.pushes.push(request, by or Credential())
 
 

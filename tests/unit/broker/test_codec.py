@@ -190,7 +190,7 @@ def test_an_envelope_carries_the_journal_epoch_at_the_time_of_sealing() -> None:
     So the write count in the envelope includes that promise (M5)."""
     sender = codec(ONE)
     for writes in (2, 3):
-        sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)  # type: ignore[attr-defined]
+        sender.origins._epochs.epoch = JournalEpoch(1, "journal", 1, "start", writes)
         assert json.loads(sealed(claim(), by=sender))["life"]["writes"] == writes
 
 

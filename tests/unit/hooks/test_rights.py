@@ -95,9 +95,7 @@ async def test_only_a_cluster_admin_may_write_a_hook_record_directly() -> None:
 
 
 @simulated
-async def test_each_pattern_has_a_limit_on_hooks_and_each_account_on_concurrent_test_deliveries() -> (
-    None
-):
+async def test_hooks_are_limited_per_pattern_and_concurrent_test_deliveries_per_account() -> None:
     async with HookCluster() as world:
         for number in range(HOOKS_MAX):
             await world.hook("bob/*", name=f"h{number}")

@@ -28,7 +28,7 @@ restart)
     until grep -qa /python /proc/$!/cmdline; do :; done
     echo $! >pid; echo active >state ;;
 esac
-"""
+"""  # noqa: E501
 
 
 def status(*, down=(), level=3, replicas=(("current", 5), ("current", 5))):

@@ -102,7 +102,7 @@ async def test_a_busy_peer_is_asked_once_per_heartbeat() -> None:
 @simulated
 async def test_heartbeat_summaries_are_ignored_if_the_peer_has_a_new_incarnation() -> None:
     peer = Peer()
-    lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(peer, None, None, MemoryJournal(B).followed, SystemClock(), Tasks())
     for peer.sequence, incarnation, asked in ((5, 1, [0]), (7, 1, [0]), (9, 2, [0, 0])):
         lag_detector.on_pong(
             A,
@@ -181,7 +181,7 @@ async def test_a_node_does_not_count_as_lagging_behind_a_removed_peer() -> None:
 async def test_a_failed_query_makes_a_node_count_as_lagging_only_until_the_next_heartbeat() -> None:
     peer = Peer()
     followed = MemoryJournal(B).followed
-    lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())  # type: ignore[arg-type]
+    lag_detector = LagDetector(peer, None, None, followed, SystemClock(), Tasks())
     peer.sequence = 5
     await followed.keep(A, Bookmark("journal", 1, 5))
     with patch.object(peer, "request", side_effect=NotAMember("it is starting")):

@@ -59,7 +59,7 @@ async def test_heartbeats_announce_a_change_if_its_commit_message_was_lost():
 
 
 @simulated
-async def test_a_read_sees_a_push_just_acknowledged_at_home_if_it_is_linearizable_or_names_the_version():
+async def test_a_linearizable_or_versioned_read_sees_a_push_just_acknowledged_at_home():
     async with Regions() as cluster:
         await cluster.main(cluster.replica, Bounded(10))
         await cluster.advance(2)

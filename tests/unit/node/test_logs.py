@@ -35,9 +35,12 @@ def test_the_log_level_filters_lines_but_errors_are_always_written() -> None:
 
 def test_only_an_error_with_a_traceback_counts_as_a_fault() -> None:
     script = """logs.configure()
-log.error("disk failed", exc_info=False); log.warning("not followed", exc_info=ValueError()); print(logs.TALLY.fault_at)
-log.error("task failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0); logs.TALLY.fault_at = 0
-logging.getLogger("pika").error("callback failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0)"""
+log.error("disk failed", exc_info=False); log.warning("not followed", exc_info=ValueError()); \
+print(logs.TALLY.fault_at)
+log.error("task failed", exc_info=ValueError()); print(logs.TALLY.fault_at > 0); \
+logs.TALLY.fault_at = 0
+logging.getLogger("pika").error("callback failed", exc_info=ValueError()); \
+print(logs.TALLY.fault_at > 0)"""
     assert run(script).stdout.split() == ["0.0", "True", "True"]
 
 
@@ -70,7 +73,8 @@ def test_a_log_that_was_removed_is_recreated(tmp_path: Path) -> None:
 
 
 def test_a_renamed_event_is_also_written_under_its_former_name() -> None:
-    script = """logs.configure(); log.warning("disk low on space", free=1); log.info("request", alias="fetch cut short")
+    script = """logs.configure(); log.warning("disk low on space", free=1); \
+log.info("request", alias="fetch cut short")
 logging.getLogger("broker").warning("message dead-lettered: %s: %s", "refused", "100% forged")"""
     lines = [json.loads(line) for line in run(script).stderr.splitlines()]
     former = [

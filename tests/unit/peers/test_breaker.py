@@ -267,10 +267,10 @@ async def test_a_slow_or_frozen_peer_delays_only_the_first_few_pushes(
         )
         opened = breakers(runtime).opened(C)
         assert opened
-        print(
+        print(  # noqa: T201
             f"delay {delay_s}: {len(took)} pushes, {len(waited)} waited up to {max(took):.3f} s; "
             f"opened {opened}"
-        )  # noqa: T201
+        )
         cluster.network.rule = lambda sender, to, message: 0.001
         await until(lambda: C not in peers(runtime).suspected, timeout_s=15)
         await cluster.settle(5)

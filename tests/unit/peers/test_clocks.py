@@ -254,7 +254,7 @@ async def test_an_operator_can_use_a_node_whose_clocks_cannot_decide(days):
 
 @pytest.mark.parametrize(("days", "expected"), [(0, Ruling.ALLOWED), (-500, Ruling.UNKNOWN)])
 @simulated
-async def test_a_long_access_age_lets_tokens_outlast_a_restart_without_peers_unless_the_clock_is_wrong(
+async def test_a_long_access_age_lets_tokens_outlast_a_lone_restart_unless_the_clock_is_wrong(
     days, expected
 ):
     async with InProcessCluster(

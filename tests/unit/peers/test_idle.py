@@ -46,7 +46,9 @@ async def test_busy_nodes_take_turns_and_notice_a_frozen_peer_as_early_as_withou
         sent = 0
         for number in range(1, 26):
             await cluster.push(B, number, number - 1, content=b"%d" % number)
-            sent = sent * (number > 15) + await pings(cluster, 2 * config.heartbeat_s)
+            if number <= 15:
+                sent = 0
+            sent += await pings(cluster, 2 * config.heartbeat_s)
         assert 2 * 10 <= sent <= 2 * 13, "the full rate would be 20 pings to each peer"
         await cluster.settle(frozen_after_s)
         cluster.network.rule = lambda sender, to, message: 3600.0 if C in (sender, to) else 0.001

@@ -262,7 +262,7 @@ async def test_a_relayed_confirmation_of_access_rights_keeps_its_age():
 
 @pytest.mark.slow
 @simulated
-async def test_non_voters_get_no_webhook_cursors_and_cannot_keep_access_rights_fresh_without_a_voter():
+async def test_non_voters_get_no_webhook_cursors_and_need_a_voter_to_keep_access_rights_fresh():
     async with HookCluster(nodes=node_ids(7), replicas=3) as cluster:
         await cluster.make("bob/web")
         await cluster.rebalanced()

@@ -342,7 +342,7 @@ async def test_an_error_while_checking_deadlines_does_not_stop_later_checks(
     monkeypatch.setattr(here.breakers, "failed", None)
     await asyncio.sleep(1)
     monkeypatch.undo()
-    asyncio.get_running_loop().problems.clear()  # type: ignore[attr-defined]  # the error was reported
+    asyncio.get_running_loop().problems.clear()  # the error was reported
     here.doubted.clear()
     await here.asked(claim(), wait_s=0.5)
     await asyncio.sleep(1)

@@ -163,7 +163,7 @@ async def test_a_partition_drops_votes_in_both_directions() -> None:
 
 def app(tmp_path: Path) -> tuple[object, Isolation]:
     gate = Isolation()
-    return create_app(FakeService(), make_config(tmp_path), isolation=gate), gate  # type: ignore[arg-type]
+    return create_app(FakeService(), make_config(tmp_path), isolation=gate), gate
 
 
 async def test_a_client_can_start_and_end_a_partition(tmp_path: Path) -> None:

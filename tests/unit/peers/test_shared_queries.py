@@ -31,7 +31,7 @@ class Pair(HttpPeers):
         self.version = 0
         self.queries = SharedQueries(self, TWO, timeout_s)
         self.messages: list[int] = []
-        self._server = DirectServer(codec(TWO, RINGS), self, transport=None)  # type: ignore[arg-type]
+        self._server = DirectServer(codec(TWO, RINGS), self, transport=None)
 
     async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> Any:
         self.messages.append(len(sealed.messages))

@@ -23,19 +23,25 @@ REF_EXISTS reference already exists, fetch first (it is at a/b)
 REF_MOVED fetch first
 HEAD_MOVED it has just become the default branch: push again
 OBJECTS_MISSING missing necessary objects
-UNRESTORED this node has rejoined, and has not restored the repository yet; try again, or ask another node
-PARTLY_CHECKED a/b has been checked only for repositories up to a/b; repeat the request at once to check the others
+UNRESTORED this node has rejoined, and has not restored the repository yet; \
+try again, or ask another node
+PARTLY_CHECKED a/b has been checked only for repositories up to a/b; \
+repeat the request at once to check the others
 ADDED it has been added to the cluster
 EMPTIED its data directory is empty, but it was a member of cluster a/b
 RESET it was reset, or no longer knows which cluster it belongs to
 HOME_UNREACHABLE home is not reachable
 VOTERS_UNREACHABLE none of its voters answers
-SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hook.key, or set the secret again"""
+SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hook.key, \
+or set the secret again"""
 
 CODES = """\
-no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter superseded repository-absent repository-exists
-gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored partly-checked added emptied reset
-home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring no-member"""
+no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter superseded \
+repository-absent repository-exists
+gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
+partly-checked added emptied reset
+home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \
+no-member"""
 
 MAIN = "refs/heads/main"
 TOPIC = "refs/heads/topic"

@@ -37,7 +37,7 @@ async def forwarded_push(cluster):
 
 
 @simulated
-async def test_the_abort_of_a_first_attempt_is_not_reported_for_a_push_whose_second_attempt_commits():
+async def test_an_aborted_first_attempt_is_not_reported_if_the_second_attempt_commits():
     async with InProcessCluster() as cluster:
         await cluster.create(A)
         await cluster.settle(1)

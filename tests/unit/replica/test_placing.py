@@ -84,9 +84,7 @@ async def test_j1_consecutive_pushes_cost_each_node_one_transaction() -> None:
 
 
 @simulated
-async def test_j1_an_acknowledged_push_survives_if_all_nodes_crash_before_journaling_the_commit() -> (
-    None
-):
+async def test_j1_an_acknowledged_push_survives_if_all_nodes_lose_the_unjournaled_commit() -> None:
     async with cluster_with_repository(settle_s=3) as cluster:
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
         for node in NODES:

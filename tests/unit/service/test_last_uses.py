@@ -43,9 +43,8 @@ class MemoryUses:
         return self.left
 
     async def unused(self, before, after, limit):
-        return sorted(each for each, used in self.rows.items() if used < before and each > after)[
-            :limit
-        ]
+        names = (each for each, used in self.rows.items() if used < before and each > after)
+        return sorted(names)[:limit]
 
     async def forget(self, credentials):
         self.rows = {each: used for each, used in self.rows.items() if each not in credentials}

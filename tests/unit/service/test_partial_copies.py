@@ -175,9 +175,9 @@ async def test_the_bucket_sweep_keeps_a_file_that_moves_between_repositories(mon
         assert await in_bucket.unneeded(*sweep) == [garbage]
         assert not any(page.named for page in answers[:8])
 
-        with (
+        with (  # noqa: PT012
             monkeypatch.context() as patch,
             pytest.raises(ReadUnavailable, match="still restoring"),
-        ):  # noqa: PT012
+        ):
             patch.setattr("node.peers.fencing.Fence.restoring", 1)
             await in_bucket.unneeded(*sweep)

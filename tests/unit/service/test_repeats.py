@@ -299,7 +299,7 @@ async def test_a_repeat_is_not_refused_if_the_repository_was_deleted_after_the_f
 
 
 @simulated
-async def test_a_push_to_a_deleted_repository_is_not_refused_if_the_other_end_of_an_outpost_may_have_a_copy():
+async def test_a_push_to_a_deleted_repository_is_not_refused_if_outpost_or_home_may_have_a_copy():
     async with Cluster() as cluster:
         name = Resolved(NAME.owner, NAME.name, NAME.key, NAME, has_outposts=True)
 
@@ -374,7 +374,7 @@ async def test_a_missing_quorum_is_found_before_the_push_even_if_no_heartbeat_ha
 
 
 @simulated
-async def test_an_unknown_outcome_of_a_possible_repeat_warns_that_its_transaction_is_not_the_only_one():
+async def test_an_unknown_outcome_of_a_possible_repeat_warns_of_other_transactions():
     async with Cluster() as cluster:
         lose(cluster, lambda _, __, message: isinstance(message, Prepare | Abort))
         told = await cluster.send(A, ADVANCE, Command("refs/stash", oid(0), oid(7)))
@@ -398,7 +398,7 @@ async def test_a_ref_that_the_first_copy_wrote_is_not_refused_when_the_repeat_wr
 
 
 @simulated
-async def test_a_ref_that_has_moved_on_since_the_first_copy_is_unknown_when_the_repeat_writes_another():
+async def test_a_ref_that_moved_since_the_first_copy_is_unknown_when_the_repeat_writes_another():
     async def first_copy():
         await cluster.git_push(A, CREATE, later)
         await cluster.git_push(A, ADVANCE, Command(TOPIC, oid(7), oid(8)))

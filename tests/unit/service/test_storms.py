@@ -78,10 +78,10 @@ async def test_every_push_in_a_burst_is_answered_and_no_resources_leak(
         )
         took_s = asyncio.get_running_loop().time() - began_at
         counts = Counter("busy" if isinstance(each, Busy) else each.kind.value for each in answers)
-        print(
+        print(  # noqa: T201
             f"{repositories} repositories, votes after {votes_s} s: "
             f"{dict(counts)} in {took_s:.2f} s"
-        )  # noqa: T201
+        )
         assert sum(counts.values()) == STORM
         assert counts["busy"], "the limit must have been felt"
         assert counts["committed"] >= LIMITS["repository_writes_max"]

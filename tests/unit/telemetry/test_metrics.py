@@ -30,9 +30,7 @@ def test_all_label_values_are_declared_in_advance() -> None:
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)
 
 
-def test_a_node_with_two_peers_exports_at_most_800_series_and_each_further_peer_adds_at_most_30() -> (
-    None
-):
+def test_a_node_exports_at_most_800_series_with_two_peers_and_30_more_per_further_peer() -> None:
     def series(peers: int) -> int:
         return len(Figures(bytes(Text((), [f"node-{number}" for number in range(peers)]))).samples)
 

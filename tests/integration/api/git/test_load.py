@@ -59,7 +59,7 @@ def foreign(tmp_path: Path) -> Iterator[tuple[Server, psutil.Process]]:
     try:
         assert process.stdout
         port = int(process.stdout.readline())
-        yield Server(None, port, tmp_path, None), psutil.Process(process.pid)  # type: ignore[arg-type]
+        yield Server(None, port, tmp_path, None), psutil.Process(process.pid)
         process.communicate("", timeout=60)
     finally:
         process.kill()

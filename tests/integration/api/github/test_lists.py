@@ -166,7 +166,8 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     )
     await guest("POST", "/api/graphql", {"query": one}, 401)
 
-    listed = """query($after:String){repositoryOwner(login:"acme"){repositories(first:1,after:$after){
+    listed = """query($after:String){repositoryOwner(login:"acme"){\
+repositories(first:1,after:$after){
         totalCount pageInfo{hasNextPage endCursor} nodes{name isFork}}}}"""
     first = (await ask(listed))["data"]["repositoryOwner"]["repositories"]
     answer = await ask(listed, after=first["pageInfo"]["endCursor"])
@@ -179,7 +180,10 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     assert second["pageInfo"]["hasNextPage"] is False
     assert (await ask(listed, bob))["data"]["repositoryOwner"]["repositories"]["totalCount"] == 1
 
-    create = 'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"}){repository{id}}}'
+    create = (
+        'mutation{createRepository(input:{name:"x",visibility:PRIVATE,ownerId:"%s"})'
+        "{repository{id}}}"
+    )
     assert (await error(create % web["owner"]["node_id"], bob)).startswith(
         "FORBIDDEN: This needs admin on acme"
     )
@@ -204,15 +208,22 @@ async def check_graphql(here, ada, bob, guest, monkeypatch):
     refused = {
         '{repository(owner:"acme",name:"web"){pullRequests{totalCount}}}': EXCLUDED,
         '{repository(owner:"acme",name:"web/keys"){id}}': "UNPROCESSABLE",
-        '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': "Cannot search for language:go",
+        '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': (
+            "Cannot search for language:go"
+        ),
         "{viewer{repositories(first:1,isFork:false){totalCount}}}": "whether they are forks",
-        '{repository(owner:"acme",name:"web"){releases(first:1,orderBy:{field:CREATED_AT,direction:ASC}){nodes{id}}}}': "new",
+        (
+            '{repository(owner:"acme",name:"web")'
+            "{releases(first:1,orderBy:{field:CREATED_AT,direction:ASC}){nodes{id}}}}"
+        ): "new",
         "{viewer{repositories(first:101){totalCount}}}": "must be 0 to 100",
         '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
         "{viewer(a:" + "[" * 480 + "]" * 480 + "){id}}": "nested too deeply",
         "{viewer{id}} fragment a on Query{...a}": "fragment",
         "{...a} fragment a on Query{...a}": "levels deep",
-        "{viewer{repositories(first:1){nodes{owner{repositories(first:1){nodes{id}}}}}}}": "10000 fields",
+        "{viewer{repositories(first:1){nodes{owner{repositories(first:1){nodes{id}}}}}}}": (
+            "10000 fields"
+        ),
         "{viewer{" + "login " * 1000 + "}}": "1000 tokens",
     }
     for query, message in refused.items():

@@ -253,7 +253,8 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
         await here.create(WEB, {"a": "1"})
         (tmp_path / "seen.strict").touch()
         version = (await register_of(here)).position.version
-        one = f"releases/{(await api('POST', 'releases', {'tag_name': 'v1', 'body': 'long notes'}, 201)).json['id']}"
+        with_notes = await api("POST", "releases", {"tag_name": "v1", "body": "long notes"}, 201)
+        one = f"releases/{with_notes.json['id']}"
         register = await register_of(here)
         assert register.position.version == version + 1
         assert seen.read_text() == "refs/tags/v1\n"

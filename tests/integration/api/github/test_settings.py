@@ -473,9 +473,8 @@ async def check_protection(here, ada, bob, eve):
     assert shown["contexts"] == ["CI", "lint"]
     assert shown["checks"][1] == {"context": "lint", "app_id": None}
     assert shown == await ada.shows("StatusCheckPolicy", "GET", checks)
-    assert (await bob.get("branches/main"))["protection"]["required_status_checks"][
-        "enforcement_level"
-    ] == "non_admins"
+    of_main = (await bob.get("branches/main"))["protection"]
+    assert of_main["required_status_checks"]["enforcement_level"] == "non_admins"
     await only_these_may_push("ada")
     await protect(enforce_admins=True, required_status_checks=asked)
     await only_these_may_push()

@@ -347,15 +347,33 @@ async def test_a_browser_that_half_closes_counts_as_disconnected(tmp_path: Path)
         (b"GET /" + b"x" * 400_000, 414),
         (post(b"x" * 70_000, b"Content-Length: 70000"), 413),
         (post(b"", b"Content-Length: 9000000000000000000"), 413),
-        (post(b"10000\r\n" + b" " * 65_536 + b"\r\n10000\r\n" + b" " * 65_536 + b"\r\n", CHUNKED), 413),
+        (
+            post(
+                b"10000\r\n" + b" " * 65_536 + b"\r\n10000\r\n" + b" " * 65_536 + b"\r\n", CHUNKED
+            ),
+            413,
+        ),
         (post(b"1;" + b"x" * 400_000, CHUNKED), 400),
         (post(b"0\r\nX: " + b"x" * 400_000, CHUNKED), 400),
         (post(b"0\r\n" + b"X: y\r\n" * 60_000, CHUNKED), 400),
         (post(b"1\r\n \r\n" * 20 + b"1;" + b"x" * 400_000, CHUNKED), 400),
     ],
-    ids=["headers", "long header", "endless header", "endless name", "target", "endless target", "body", "absurd body",
-         "chunked body", "endless chunk extension", "endless trailer", "endless trailers", "extension after chunks"],
-)  # fmt: skip
+    ids=[
+        "headers",
+        "long header",
+        "endless header",
+        "endless name",
+        "target",
+        "endless target",
+        "body",
+        "absurd body",
+        "chunked body",
+        "endless chunk extension",
+        "endless trailer",
+        "endless trailers",
+        "extension after chunks",
+    ],
+)
 async def test_oversized_requests_are_refused_with_a_readable_error(
     server: Server, data: bytes, status: int
 ) -> None:

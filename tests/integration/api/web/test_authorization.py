@@ -227,7 +227,7 @@ async def test_a_reused_name_shows_no_content_of_the_deleted_repository(
 ) -> None:
     here = world.here
     boss = world.viewers["boss"]
-    commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]  # type: ignore[index]
+    commit = re.search(r"/commit/(\w{40})", (await boss.get("/acme/hidden")).body.decode())[1]
     paths = [f"/acme/hidden/{page}/{commit}:README.md" for page in ("files", "raw", "raw")]
     assert [(await boss.get(path)).status for path in paths] == [200] * 3
     await here.service.names.delete(RepositoryName.parse("acme/hidden"), by=OPERATOR, key=None)

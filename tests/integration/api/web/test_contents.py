@@ -49,7 +49,8 @@ async def test_the_front_page_shows_files_their_last_changes_and_the_readme(
     await here.commit(WEB, {"z/b.py": "2"}, "Second")
     shown = await you.reads(f"/{WEB}")
     assert re.search(
-        r"git clone http://127.0.0.1:3001/acme/web.git.* z/ Second .* README.md First .* a First .* Shop Hello",
+        r"git clone http://127.0.0.1:3001/acme/web.git.* "
+        r"z/ Second .* README.md First .* a First .* Shop Hello",
         shown,
     )
     assert re.search("a.py First .* b.py Second", await you.reads(f"/{WEB}/files/main:z/"))
@@ -121,9 +122,11 @@ async def test_the_most_recently_pushed_repository_is_listed_first(
 HOSTILE = """# Main
 <script>alert(1)</script><style>*{}</style><iframe src=x></iframe><form><input></form>
 <img src="http://tracker.example/a.png" alt="badge" onerror="alert(1)"><svg onload=alert(1)></svg>
-<a href="javascript:alert(1)" style="x" onclick="x" id="main" class="filled">a</a> <a href=" JaVa&#9;script:alert(1)">b</a>
+<a href="javascript:alert(1)" style="x" onclick="x" id="main" class="filled">a</a> \
+<a href=" JaVa&#9;script:alert(1)">b</a>
 
-[c](javascript:alert(1)) [![ci](//tracker.example/b.png)](https://ci.example) ![logo](img/logo.png) [up](../../../x.md#Top)
+[c](javascript:alert(1)) [![ci](//tracker.example/b.png)](https://ci.example) \
+![logo](img/logo.png) [up](../../../x.md#Top)
 <img src="/\\tracker.example/c.png"><img srcset="http://tracker.example/d.png">
 </article></main><time>\x00123\x00</time> &#x202e;
 
@@ -147,7 +150,8 @@ async def test_a_readme_runs_no_script_and_loads_nothing_external(
         (await html(you, "/files/main:docs")).partition("<article")[2].rpartition("</article>")[0]
     )
     assert not re.search(
-        r"<(script|style|iframe|form|input|svg|time|/article|/main)|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e",
+        r"<(script|style|iframe|form|input|svg|time|/article|/main)"
+        r"|\b(on\w+|style|srcset)=|href=\"\s*java|\u202e",
         prose,
         re.I,
     )
@@ -372,7 +376,7 @@ async def test_the_search_and_blame_pages_show_the_expected_results(
 
 
 async def test_a_damaged_replica_is_repaired_and_no_wrong_page_is_cached(tmp_path: Path) -> None:
-    async with site(tmp_path, ("node-1", "node-2", "node-3"), access="open") as here:  # type: ignore[arg-type]
+    async with site(tmp_path, ("node-1", "node-2", "node-3"), access="open") as here:
         you = here.stranger()
         await here.create(WEB, {"a": "the text\n"})
         await you.reads(f"/{WEB}/log")

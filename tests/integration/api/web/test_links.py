@@ -43,7 +43,8 @@ pid nginx.pid;
 events {{}}
 http {{
   access_log off;
-  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; uwsgi_temp_path tmp;
+  client_body_temp_path tmp; fastcgi_temp_path tmp; proxy_temp_path tmp; scgi_temp_path tmp; \
+uwsgi_temp_path tmp;
   server {{
     listen 127.0.0.1:{port};
     location / {{ return 404; }}

@@ -359,7 +359,7 @@ async def test_only_an_authentication_during_the_attempt_confirms_a_session(tmp_
         assert "Confirmed" in words(await browser.send(slow))
 
 
-async def test_a_new_sign_in_confirms_a_session_if_the_issuer_never_says_when_a_person_authenticated(
+async def test_a_new_sign_in_confirms_a_session_if_the_issuer_gives_no_authentication_time(
     tmp_path,
 ):
     async with world(tmp_path) as it:

@@ -219,7 +219,7 @@ def test_a_node_can_be_killed_and_started_again(home: Home, options: UpOptions) 
     assert process is not None
     killed = faults.kill_node(home, "3", Recorder())
     assert killed == {"node": "node-3", "killed": True, "pid": process.pid}
-    assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL  # type: ignore[union-attr]
+    assert os.waitid(os.P_PID, process.pid, os.WEXITED).si_status == signal.SIGKILL
     assert faults.kill_node(home, "3", Recorder())["killed"] is False
     # A node counts as started even without a majority.
     (home.load().node("3").config.parent / "alone").touch()

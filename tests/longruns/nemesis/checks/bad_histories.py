@@ -12,7 +12,8 @@ from dataclasses import dataclass
 from tests.longruns.nemesis.history import ZERO, Kind, Operation, Outcome, Update, refs
 
 _LINE = re.compile(
-    r"(?P<client>\w+) +(?P<start>[\d.]+)–(?P<end>[\d.]+) +(?P<verb>push|create|delete|read|local)(?P<what>[^=]*)=(?P<answer>.*)"
+    r"(?P<client>\w+) +(?P<start>[\d.]+)–(?P<end>[\d.]+) +"
+    r"(?P<verb>push|create|delete|read|local)(?P<what>[^=]*)=(?P<answer>.*)"
 )
 _UPDATE = re.compile(r"(\w+):(\w+)→(\w+)")
 _VERB = {

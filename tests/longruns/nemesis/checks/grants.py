@@ -47,7 +47,8 @@ def check_grants(
             key=lambda c: c.start,
             default=None,
         )
-        if latest is None or (since_s := probe.start - latest.acknowledged_at) <= 0:
+        since_s = 0 if latest is None else probe.start - latest.acknowledged_at
+        if since_s <= 0:
             continue
         what = f"node-{probe.node} at {probe.start:.1f} s, {since_s:.1f} s after"
         if latest.grants:

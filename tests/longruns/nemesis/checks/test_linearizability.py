@@ -181,13 +181,13 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
         }
         if state is None:
             state = {}
-            found.append(Operation(kind=Kind.CREATE, outcome=Outcome.COMMITTED, **said))  # type: ignore[arg-type]
+            found.append(Operation(kind=Kind.CREATE, outcome=Outcome.COMMITTED, **said))
         elif rng.random() < 0.4:
             value = tuple(sorted(state.items()))
-            found.append(Operation(kind=Kind.READ, outcome=Outcome.COMMITTED, value=value, **said))  # type: ignore[arg-type]
+            found.append(Operation(kind=Kind.READ, outcome=Outcome.COMMITTED, value=value, **said))
         elif rng.random() < 0.01:
             state = None
-            found.append(Operation(kind=Kind.DELETE, outcome=Outcome.COMMITTED, **said))  # type: ignore[arg-type]
+            found.append(Operation(kind=Kind.DELETE, outcome=Outcome.COMMITTED, **said))
         else:
             ref = rng.choice(REFS)
             update = Update(ref, state.get(ref, ZERO), f"x{number}")
@@ -195,7 +195,7 @@ def simulated(rng: Random, clients: int, count: int, unknown: float) -> list[Ope
             if not lost or rng.random() < 0.5:
                 state = dict(pushed(tuple(sorted(state.items())), [update]) or ())
             outcome = Outcome.UNKNOWN if lost else Outcome.COMMITTED
-            found.append(Operation(kind=Kind.PUSH, outcome=outcome, updates=(update,), **said))  # type: ignore[arg-type]
+            found.append(Operation(kind=Kind.PUSH, outcome=outcome, updates=(update,), **said))
     return found
 
 

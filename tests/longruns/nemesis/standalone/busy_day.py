@@ -1,8 +1,11 @@
 """A load test: clients push, clone and fetch continuously, while nodes are killed and packs are
 repacked and swept.
 
-    python -m tests.longruns.nemesis.standalone.busy_day --pushes 10000 --kill-every 120 --sweep-every 30   # as in production
-    python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 --keep 1 --quiet 2
+    # As in production:
+    python -m tests.longruns.nemesis.standalone.busy_day --pushes 10000 --kill-every 120 \\
+        --sweep-every 30
+    python -m tests.longruns.nemesis.standalone.busy_day --pushes 500 --repack-packs 8 \\
+        --keep 1 --quiet 2
 
 One more client repeatedly deletes a branch and pushes it again with the same pack (K4). No read may
 fail, unless its node was killed meanwhile. In the end all nodes must have the same packs, at most

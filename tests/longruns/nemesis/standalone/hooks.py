@@ -1,7 +1,8 @@
 """Tests that no webhook event is lost when the receiver fails, hangs or is down, or when the
 sending node is killed.
 
-    python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 --kills 10 --away 60 --json
+    python -m tests.longruns.nemesis.standalone.hooks --pushes 1000 --repositories 50 \\
+        --kills 10 --away 60 --json
 
 Bob has a hook for a group's repositories that still belongs to him, as after an upgrade, and he
 leaves the group. He keeps access to all but a few secret repositories, which also get pushes.
@@ -124,12 +125,8 @@ class Run:
         )
         for name in (*self.names, *SECRET):
             self._cluster.create(name)
-        bob = {
-            "Authorization": (
-                "Bearer "
-                f"{self._ask('POST', '/tokens', {'for': 'bob', 'name': 'x', 'may': 'all'})['token']}"
-            )
-        }
+        bobs_token = self._ask("POST", "/tokens", {"for": "bob", "name": "x", "may": "all"})
+        bob = {"Authorization": f"Bearer {bobs_token['token']}"}
         url = self._cluster.node(1).url
         hook = {"name": "ci", "repos": ["acme/*"]}
         assert request(url, "POST", "/hooks", body={**hook, "url": trap}, headers=bob).status == 422
@@ -153,7 +150,7 @@ class Run:
             ordinary = self._chance.choice(self.names)
             secret = self._chance.choice(SECRET)
             for name in [ordinary, secret] if number % 10 == 0 else [ordinary]:
-                wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")  # type: ignore[misc]
+                wait(lambda name=name: self._pushed(name), 120, f"a push to {name}")
 
     def disturb(self, receiver: HttpReceiver) -> None:
         """Kills the sending node repeatedly, then stops the receiver and waits.

@@ -1,7 +1,8 @@
 """Uploads large files while nodes are killed. Status 200 means that a quorum has the file, so it
 survives a lost disk.
 
-    python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] [--kill-every 8] [--seed 1] [--bucket]
+    python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] \\
+        [--kill-every 8] [--seed 1] [--bucket]
 
 Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In
 the end every node must serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other
@@ -123,7 +124,7 @@ class Run:
             with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
                 connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
                 answer = connection.getresponse()
-                if file_digest(answer, "sha256").hexdigest() != file.sha256:  # type: ignore[arg-type]
+                if file_digest(answer, "sha256").hexdigest() != file.sha256:
                     self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
             self.counts["downloads"] += 1
 

@@ -32,10 +32,9 @@ def ask_by_a_former_name(s):
     former = s.pick(name for name in s.model.names_of(number) if name != present)
     for question in QUESTIONS[getattr(s.model[number], "kind", "repository")]:
         now, then = (s.cluster.run(*question.split(), name, "--json") for name in (present, former))
-        succeeded = not (now.code or then.code)
-        is_same = succeeded and then.out.replace(former, present) == now.out.replace(
-            former, present
-        )
+        printed_then = then.out.replace(former, present)
+        printed_now = now.out.replace(former, present)
+        is_same = not (now.code or then.code) and printed_then == printed_now
         require(
             is_same or present in then.err,
             f"{question} {former} says {then}, but for {present} it says {now}",

@@ -135,9 +135,27 @@ async def test_a_malformed_key_is_422(app: Any, service: FakeService, key: str) 
 
 @pytest.mark.parametrize(
     "name",
-    ["", "alice", "a/b/c", "/b", "a/", "../etc", "a/..", "a/b..c", "a/b.git", "a/b.LOCK", "-a/b", "a/b c", "ä/b",
-     "a/" + "b" * 65, "a/b\x00", "a\\b/c", "a/b\n", "a/.git"],
-)  # fmt: skip
+    [
+        "",
+        "alice",
+        "a/b/c",
+        "/b",
+        "a/",
+        "../etc",
+        "a/..",
+        "a/b..c",
+        "a/b.git",
+        "a/b.LOCK",
+        "-a/b",
+        "a/b c",
+        "ä/b",
+        "a/" + "b" * 65,
+        "a/b\x00",
+        "a\\b/c",
+        "a/b\n",
+        "a/.git",
+    ],
+)
 async def test_an_invalid_name_is_422_and_has_no_effect(
     app: Any, service: FakeService, name: str
 ) -> None:
@@ -445,10 +463,24 @@ async def test_the_replicas_endpoint_lists_every_node(app: Any) -> None:
 
 @pytest.mark.parametrize(
     "target",
-    ["/repos?limit=0", "/repos?limit=1001", "/repos?limit=x", "/repos?limit=1&limit=2", "/repos?lmit=1", "/repos?cursor=!!",
-     "/repos?cursor=YQ", "/repos?cursor=" + "Y" * 3000, "/repos/a/b?x=1", "/repos/a/b/history?since=-1", "/health?x",
-     "/repos/a/b/history?since=99999999999999999999", "/repos/a/b/refs?limit=1e3", "/readyz?role=admin", "/transactions/x?y="],
-)  # fmt: skip
+    [
+        "/repos?limit=0",
+        "/repos?limit=1001",
+        "/repos?limit=x",
+        "/repos?limit=1&limit=2",
+        "/repos?lmit=1",
+        "/repos?cursor=!!",
+        "/repos?cursor=YQ",
+        "/repos?cursor=" + "Y" * 3000,
+        "/repos/a/b?x=1",
+        "/repos/a/b/history?since=-1",
+        "/health?x",
+        "/repos/a/b/history?since=99999999999999999999",
+        "/repos/a/b/refs?limit=1e3",
+        "/readyz?role=admin",
+        "/transactions/x?y=",
+    ],
+)
 async def test_a_query_that_is_not_understood_is_422(
     app: Any, service: FakeService, target: str
 ) -> None:

@@ -25,7 +25,7 @@ def project(tmp_path: Path) -> Path:
 
 
 def made(project: Path, **options: object) -> list[str]:
-    return init_compose(project, ComposeOptions(**options), Recorder())["made"]  # type: ignore[arg-type]
+    return init_compose(project, ComposeOptions(**options), Recorder())["made"]
 
 
 def env(project: Path) -> dict[str, str]:

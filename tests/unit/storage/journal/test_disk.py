@@ -547,7 +547,8 @@ async def write(journal, number):
         await journal.mark_synced(name, round_)
         sys.stdout.write(f"{number} {round_} {change.position.digest}\\n")
         sys.stdout.flush()
-        change = update(change, f"t-{number}-{round_}", point(new=round_ + 1, old=round_ if round_ > 1 else 0))
+        change = update(change, f"t-{number}-{round_}", point(new=round_ + 1, \
+old=round_ if round_ > 1 else 0))
 
 async def main():
     journal = SqliteJournal.open(Path(sys.argv[1]), node=ME, cluster="test")

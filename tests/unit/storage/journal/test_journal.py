@@ -478,10 +478,18 @@ async def test_the_journal_keeps_packs_that_arrive_with_a_commit(bench: Bench) -
 
 def record(number: int, outcome: OutcomeKind | None = OutcomeKind.COMMITTED) -> TransactionRecord:
     return TransactionRecord(
-        TxnId(f"t-{number}"), REPO, "update", ME, "tester", submitted_at_ms=number, outcome=outcome,
-        position=create().position, votes=(VoterReport(ME, "no", "disk full"),),
-        rejections=((MAIN, "fetch first"), (RefName("refs/heads/x"), "stale")), phases_ms={"prepare": 1.5},
-    )  # fmt: skip
+        TxnId(f"t-{number}"),
+        REPO,
+        "update",
+        ME,
+        "tester",
+        submitted_at_ms=number,
+        outcome=outcome,
+        position=create().position,
+        votes=(VoterReport(ME, "no", "disk full"),),
+        rejections=((MAIN, "fetch first"), (RefName("refs/heads/x"), "stale")),
+        phases_ms={"prepare": 1.5},
+    )
 
 
 async def test_the_latest_state_of_a_transaction_is_visible_immediately_and_after_a_restart(

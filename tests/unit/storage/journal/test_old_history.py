@@ -279,7 +279,8 @@ from node.storage.journal.journal import SqliteJournal
 
 def dying(db, piece, store=compaction.store):
     if piece.block.first_version == 5:
-        db.set_trace_callback(lambda statement: statement.startswith(sys.argv[2]) and os.kill(os.getpid(), 9))
+        db.set_trace_callback(lambda statement: statement.startswith(sys.argv[2]) and \
+os.kill(os.getpid(), 9))
     return store(db, piece)
 
 async def main():
