@@ -36,6 +36,7 @@ from node.common.waiters import Waiters
 from node.ports.errors import DiskFull, NodeError, OutOfResources, PermissionDenied, StorageError
 from node.ports.journal import Loaded
 from node.protocol.consensus.set_aside import Cause, SetAside
+from node.protocol.messages import InlinePack
 from node.protocol.model.change import ADMINISTRATIVE, REPLACING, Change, ChangeKind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
@@ -117,7 +118,8 @@ class Applier:
         self._waiters = Waiters()
         self._disk = asyncio.Lock()
         """Held while the repository on disk is changed, or compared with ``disk_register``."""
-        self._writing = self._paused = False
+        self._writing = False
+        self._paused = False
         self._refusals = 0
         """The number of consecutive failures to write out a change."""
         self._gave_up = False
@@ -152,13 +154,15 @@ class Applier:
         self._waiting.append((change, after))
         version = after.position.version
         accepted_here = self._pending_commits.ends_with(version)
-        small = change.kind is not ChangeKind.DELETE and len(
-            self._storage.store.inline(change.packs)
-        ) == len(change.packs)
+        packs = change.packs
+        deletes = change.kind is ChangeKind.DELETE
+        small = not deletes and len(self._storage.store.inline(packs)) == len(packs)
         room = len(self._waiting) < RUN_MAX and change.update_count <= SMALL_MAX
-        if not (accepted_here and small and room) or self._gap or self._refusals:
+        may_wait = accepted_here and small and room
+        if not may_wait or self._gap or self._refusals:
             self.want(version)
             self._syncer.forbid_deferral()
+
         self._syncer.count(change)
         self._show()
         self._syncer.schedule()
@@ -173,8 +177,7 @@ class Applier:
 
     @asynccontextmanager
     async def paused(self) -> AsyncIterator[Register | None]:
-        """Pause writing within the context, and yield the value on disk, or ``None`` while there is
-        a gap."""
+        """Pause writing within the context. Yield the value on disk, or ``None`` during a gap."""
         async with self._disk:
             self._paused = True
             try:
@@ -205,44 +208,41 @@ class Applier:
         """Write out the changes up to ``version`` now, for git (F2). Return whether that was done
         within ``timeout_s``, which is extended while the disk is working on it. Only a ``patient``
         caller keeps waiting after a write has failed."""
-        if self.disk_version < version:
-            self.want(version)
-            with suppress(TimeoutError):
-                async with timeout_without_progress(
-                    timeout_s, Timing().limit_s, lambda: self._writing and not self.stuck
-                ):
-                    await self._waiters.until(
-                        lambda: (
-                            self.disk_version >= version
-                            or not self.busy
-                            or (self._refusals > 0 and not patient)
-                        )
-                    )
+        if self.disk_version >= version:
+            return True
+
+        def progresses() -> bool:
+            return self._writing and not self.stuck
+
+        def is_over() -> bool:
+            failed = self._refusals > 0 and not patient
+            return self.disk_version >= version or not self.busy or failed
+
+        self.want(version)
+        with suppress(TimeoutError):
+            async with timeout_without_progress(timeout_s, Timing().limit_s, progresses):
+                await self._waiters.until(is_over)
         return self.disk_version >= version
 
     async def sync(self, timeout_s: float) -> None:
         await self._syncer.sync_now(timeout_s)
 
     def write_out_soon(self) -> None:
-        """Start writing out the waiting changes, because a git process will probably need them
-        (F2)."""
+        """Start writing out the waiting changes, because git will probably need them (F2)."""
         self.want(self.applied)
 
     def write_out_objects_soon(self, timeout_s: float) -> None:
-        """Start ``write_out_objects`` in the background, unless it has nothing to do or the disk is
-        in use."""
-        if (
-            self._waiting
-            and self._objects < self._waiting[-1][1].position.version
-            and not self._disk.locked()
-        ):
+        """Start ``write_out_objects`` in the background, if it has work and the disk is free."""
+        version = self.last_waiting
+        if version is not None and self._objects < version and not self._disk.locked():
             self._tasks.spawn(self.write_out_objects(timeout_s))
 
     async def write_out_objects(self, timeout_s: float) -> int:
         """Write the objects of all waiting changes to disk, so that git can read them (F2). This
         need not wait for the journal, because the changes are already decided (F1). Return the last
         version whose objects are on disk."""
-        if self._waiting and self._objects < (version := self._waiting[-1][1].position.version):
+        version = self.last_waiting
+        if version is not None and self._objects < version:
             with suppress(TimeoutError):
                 async with timeout_without_progress(
                     timeout_s, Timing().limit_s, lambda: not self.stuck
@@ -262,14 +262,13 @@ class Applier:
             ]
             packs = [pack for change in changes for pack in change.packs]
             inline = store.inline(packs)
-            if len(inline) < len(packs) or {change.kind for change in changes} - {
-                ChangeKind.UPDATE
-            }:
+            other_kinds = {change.kind for change in changes} - {ChangeKind.UPDATE}
+            if len(inline) < len(packs) or other_kinds:
                 return False
             if any(pack.object_format is not self.disk_register.object_format for pack in packs):
-                # The first push has chosen the object format, so the configuration must be written
-                # first.
+                # The first push has chosen the object format, so the configuration must come first.
                 return False
+
             try:
                 if packs:
                     await store.write_small_packs(
@@ -307,9 +306,12 @@ class Applier:
     @property
     def due(self) -> bool:
         """Whether anything must be written out without further delay."""
-        return self._gap or (
-            bool(self._waiting) and self._waiting[0][1].position.version <= self._wanted
-        )
+        if self._gap:
+            return True
+        if not self._waiting:
+            return False
+        _, after = self._waiting[0]
+        return after.position.version <= self._wanted
 
     async def _write_due(self) -> None:
         """Write the due changes in order (V6). After a failure, retry them one at a time. Repeated
@@ -325,9 +327,10 @@ class Applier:
                         if self._refusals:
                             await self._stage_again()
                     async with self._disk:
-                        await (
-                            self._close_gap() if self._gap else self._write_run(self._next_run())
-                        )
+                        if self._gap:
+                            await self._close_gap()
+                        else:
+                            await self._write_run(self._next_run())
                     self._refusals = 0
                     self._show()
                     self._syncer.schedule()
@@ -369,17 +372,16 @@ class Applier:
         for change, after in islice(self._waiting, 1 if self._refusals else RUN_MAX):
             if self._pending_commits.blocks(after.position.version):
                 break
-            if run and (
-                ChangeKind.DELETE in (change.kind, run[-1][0].kind)
-                or self._gone(after) != self._gone(run[-1][1])
-            ):
-                break
+            if run:
+                previous, before = run[-1]
+                deletes = ChangeKind.DELETE in (change.kind, previous.kind)
+                if deletes or self._gone(after) != self._gone(before):
+                    break
             run.append((change, after))
         return run
 
     def _gone(self, after: Register) -> bool:
-        """Whether the repository was deleted at or after this version, so that the version's packs
-        are gone."""
+        """Whether this version's packs are gone, because of a deletion at or after it."""
         return after.position.version <= self.deleted_at_version
 
     async def _refused(self, error: Exception, tries: int) -> bool:
@@ -396,6 +398,7 @@ class Applier:
             error=said,
             exc_info=ours,
         )
+
         if self._storage.journal.failed and self._pending_commits:
             return True  # the next start replays the journal
         if isinstance(error, DiskFull | OutOfResources | NotReady | ObjectsMissing):
@@ -424,7 +427,10 @@ class Applier:
         """
         self._deletion_pending()
         change, after = self._waiting[0]
-        if not self._gone(after) and (problem := await self._packs.stage_change(change, ())):
+        if self._gone(after):
+            return
+        problem = await self._packs.stage_change(change, ())
+        if problem:
             raise NotReady(problem)
 
     def _deletion_pending(self) -> bool:
@@ -435,7 +441,8 @@ class Applier:
             for change, after in self._waiting
             if change.kind is ChangeKind.DELETE
         ]
-        self.deleted_at_version = max(self.deleted_at_version, *deletions[-1:], 0)
+        if deletions:
+            self.deleted_at_version = max(self.deleted_at_version, deletions[-1])
         return bool(deletions)
 
     def _skip_replaced(self) -> None:
@@ -459,20 +466,23 @@ class Applier:
         """
         loaded = self._loaded
         while self._waiting and self._waiting[0][1].position.version <= loaded.position.version:
-            self._skipped.append(self._waiting.popleft()[0])
-        if not (self._deletion_pending() or (loaded.exists and self._gone(loaded))):
+            change, _ = self._waiting.popleft()
+            self._skipped.append(change)
+
+        deleted_later = self._deletion_pending() or (loaded.exists and self._gone(loaded))
+        if not deleted_later:
+            journal = self._storage.journal
+            store = self._storage.store
             try:
-                await write_register(
-                    self._storage.journal, self._storage.store, loaded, self.disk_version
-                )
+                await write_register(journal, store, loaded, self.disk_version)
             except ObjectsMissing as error:
                 problem = await self._packs.stage(error.packs, ())
                 if problem:
                     raise NotReady(problem) from error
-                await write_register(
-                    self._storage.journal, self._storage.store, loaded, self.disk_version
-                )
-            self.disk_register, self.disk_version = loaded, loaded.position.version
+                await write_register(journal, store, loaded, self.disk_version)
+            self.disk_register = loaded
+            self.disk_version = loaded.position.version
+
         self._syncer.forbid_deferral()
         self._gap = self._loaded is not loaded  # another snapshot may have arrived meanwhile
         while self._skipped:
@@ -480,20 +490,24 @@ class Applier:
 
     async def _write_run(self, run: list[tuple[Change, Register]]) -> None:
         changes = [change for change, _ in run]
-        after = run[-1][1]
+        _, after = run[-1]
         always = (ChangeKind.CREATE, ChangeKind.DELETE)
         wanted = [change for change in changes if change.kind in always or not self._gone(after)]
         # The repository has no folder, and a handover or a label must not create one.
         if not after.exists:
             wanted = [change for change in wanted if change.kind not in ADMINISTRATIVE]
+
         if wanted:
-            packs = [
-                pack for change in wanted for pack in (await self._packs.small(change)).values()
-            ]
+            packs: list[InlinePack] = []
+            for change in wanted:
+                small = await self._packs.small(change)
+                packs += small.values()
             await self._storage.store.apply(wanted, after, packs)
+
         for _ in changes:
             self._waiting.popleft()
-        self.disk_register, self.disk_version = after, after.position.version
+        self.disk_register = after
+        self.disk_version = after.position.version
 
     # ------------------------------------------------------------ for the syncer
 
@@ -528,9 +542,9 @@ class Applier:
         return True
 
     def reopen_gap(self) -> None:
-        """Reopen the gap, so that objects that have vanished from this disk are downloaded
-        again."""
-        self._loaded = self._loaded if self._gap else self.disk_register
+        """Reopen the gap, to download the objects that have vanished from this disk."""
+        if not self._gap:
+            self._loaded = self.disk_register
         self._gap = True
         self.disk_version = self._syncer.synced
         self._show()

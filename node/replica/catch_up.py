@@ -151,7 +151,8 @@ class CatchingUp:
         self._target = max(self._target, version)
         self._holders = tuple(dict.fromkeys((*holders, *self._holders)))
         if not self._running:
-            self._running, self._began_at = True, self._env.clock.now()
+            self._running = True
+            self._began_at = self._env.clock.now()
             self._tasks.spawn(self._run())
 
     @property
@@ -172,8 +173,7 @@ class CatchingUp:
         return self._replica.register.position.version
 
     async def _run(self) -> None:
-        """Downloads changes and their objects from any peer, and commits them until the target is
-        reached (R2)."""
+        """Downloads changes and objects from any peer, and commits them up to the target (R2)."""
         try:
             await asyncio.sleep(COMMIT_GRACE_S if self._target == self._here + 1 else 0)
             while self._here < self._target and self._replica.aside is None:
@@ -185,7 +185,8 @@ class CatchingUp:
                 self._failures = 0 if self._here > here else self._failures + 1
                 if self._failures:
                     await asyncio.sleep(min(0.2 * self._failures, CATCH_UP_PAUSE_S_MAX))
-                    while not self._cluster.peers.may_repeat():  # noqa: ASYNC110  (tokens come with time)
+                    # The budget refills with time, so there is no event to wait for.
+                    while not self._cluster.peers.may_repeat():  # noqa: ASYNC110
                         await asyncio.sleep(BUDGET_PAUSE_S)
         finally:
             self._running = False
@@ -197,13 +198,8 @@ class CatchingUp:
         """Tries to catch up once.
         ``anywhere`` queries all members, in case the known holders have deleted their copies."""
         replica = self._replica
-        suspected = self._cluster.peers.suspected
-        members = self._cluster.peers.others
-        peers = (*replica.peers, *(sorted(members) if anywhere else ()))
-        known = dict.fromkeys((*self._holders, *(peer for peer in peers if peer not in suspected)))
-        holders = tuple(
-            sorted((peer for peer in known if peer in members), key=lambda peer: peer in suspected)
-        )
+        holders = self._nodes_to_ask(anywhere=anywhere)
+
         try:
             try:
                 await self._learn(holders)
@@ -213,18 +209,7 @@ class CatchingUp:
                     repository=replica.register.repository,
                     reason=str(why),
                 )
-                here = replica.register
-                await self._writer.skip_to(
-                    await staged_snapshot(
-                        self._env.signer,
-                        self._storage,
-                        self._cluster.peers,
-                        self._packs,
-                        here,
-                        holders,
-                        self._known_committed,
-                    )
-                )
+                await self._take_snapshot(holders)
         except HistoryRefused as error:
             outvoted = (
                 error.divergent and self._cluster.nodes.from_list and await self._majority_agrees()
@@ -246,6 +231,30 @@ class CatchingUp:
                 error=str(error),
             )
 
+    def _nodes_to_ask(self, *, anywhere: bool) -> tuple[NodeId, ...]:
+        """Returns the known holders, then the other peers. Suspected holders come last."""
+        suspected = self._cluster.peers.suspected
+        members = self._cluster.peers.others
+        peers = list(self._replica.peers)
+        if anywhere:
+            peers += sorted(members)
+        unsuspected = [peer for peer in peers if peer not in suspected]
+        known = dict.fromkeys((*self._holders, *unsuspected))
+        candidates = [peer for peer in known if peer in members]
+        return tuple(sorted(candidates, key=lambda peer: peer in suspected))
+
+    async def _take_snapshot(self, holders: tuple[NodeId, ...]) -> None:
+        snapshot = await staged_snapshot(
+            signer=self._env.signer,
+            storage=self._storage,
+            peers=self._cluster.peers,
+            packs=self._packs,
+            here=self._replica.register,
+            holders=holders,
+            known_committed=self._known_committed,
+        )
+        await self._writer.skip_to(snapshot)
+
     async def _majority_agrees(self) -> bool:
         """Whether a majority has the same history as this node. If so, a single diverging peer is
         no reason to set this replica aside. A peer can diverge if its old disk reappears after an
@@ -256,10 +265,10 @@ class CatchingUp:
         digests = await asyncio.gather(
             *(digest_at(peers, node, here.repository, here.position.version) for node in asked)
         )
-        return (
-            digests.count(here.position.digest) + (self._env.config.me in here.voters.nodes)
-            >= here.voters.majority
-        )
+        agreeing = digests.count(here.position.digest)
+        if self._env.config.me in here.voters.nodes:
+            agreeing += 1
+        return agreeing >= here.voters.majority
 
     async def _learn(self, holders: tuple[NodeId, ...]) -> None:
         history = staged_history(
@@ -317,6 +326,7 @@ async def staged_history(
     refused: HistoryRefused | None = None
     question = History(here.repository, here.position.version, HISTORY_PAGE, to_catch_up=not lossy)
     failed = CatchUpFailed
+
     async with aclosing(_pages(peers, question, holders, failures)) as pages:
         async for holder, page in pages:
             failed = SnapshotNeeded
@@ -330,9 +340,8 @@ async def staged_history(
                     break
                 proved = _proved(signer, here, page, known_committed)
                 await packs.hold((step.change for step in proved if step.needs_objects), page.packs)
-                async with aclosing(
-                    _staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)
-                ) as parts:
+                staged = _staged(packs, proved, page.deleted_at_version, (holder, *holders), lossy)
+                async with aclosing(staged) as parts:
                     async for part in parts:
                         yield part
             except HistoryRefused as error:
@@ -344,6 +353,7 @@ async def staged_history(
                 failures.append(f"{holder}: {error}")
             else:
                 return
+
     if refused is not None:
         raise refused
     raise failed("; ".join(failures) or "no reachable peer")
@@ -361,9 +371,8 @@ async def _pages(
         while left or asked:
             if left:
                 holder = left.pop(0)
-                asked[
-                    asyncio.create_task(peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S))
-                ] = holder
+                request = peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S)
+                asked[asyncio.create_task(request)] = holder
             done, _ = await asyncio.wait(
                 asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED
             )
@@ -409,15 +418,16 @@ async def _staged(
     change whose packs are unavailable. If that is the very first change, raises
     ``CatchUpFailed``."""
     found = False
-    for some in _batches(proved):
-        problems = await _stage_all(packs, some, deleted_at_version, holders, lossy)
-        whole = next((number for number, problem in enumerate(problems) if problem), len(some))
-        if whole:
+    for batch in _batches(proved):
+        problems = await _stage_all(packs, batch, deleted_at_version, holders, lossy)
+        failed = [number for number, problem in enumerate(problems) if problem]
+        ready = failed[0] if failed else len(batch)
+        if ready:
             found = True
-            yield Learned(some[:whole], deleted_at_version)
-        if whole < len(some):
+            yield Learned(batch[:ready], deleted_at_version)
+        if failed:
             if not found:
-                raise CatchUpFailed(problems[whole])
+                raise CatchUpFailed(problems[ready])
             return
 
 
@@ -456,8 +466,7 @@ async def _stage_all(
 
 
 def _batches(proved: Sequence[Step]) -> Iterator[Sequence[Step]]:
-    """Splits the steps into consecutive groups, each with at most about ``LEARN_BYTES_MAX`` of
-    packs."""
+    """Splits the steps into consecutive groups with up to about ``LEARN_BYTES_MAX`` of packs."""
     some: list[Step] = []
     size = 0
     for step in proved:

@@ -1,5 +1,4 @@
-"""Passes a committed change on to the rest of the node, and compares repeated commits with
-history."""
+"""Passes a committed change on to the node, and compares repeated commits with history."""
 
 from contextlib import suppress
 from typing import Protocol
@@ -9,9 +8,7 @@ from node.common.fault_points import FaultPoint
 from node.common.tasks import Tasks
 from node.ports.errors import HistorySkipped, ListUnreadable, NodeError
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.effects import (
-    Apply,
-)
+from node.protocol.effects import Apply
 from node.protocol.messages import Commit, HistoryEntry
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import REPLACING, Change, ChangeKind
@@ -20,6 +17,8 @@ from node.protocol.model.quorum import VoterSet
 from node.replica.applier import Applier
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.waiting_clients import WaitingClients
+
+_AFFECTS_PLACEMENT = (ChangeKind.CREATE, ChangeKind.DELETE, ChangeKind.HANDOVER)
 
 
 class Host(Protocol):
@@ -67,35 +66,31 @@ class Commits:
         self._storage.dirty.changed(
             effect.register, None if effect.snapshot else change.kind, mine=mine
         )
+
         if certificate is not None:
             self.certified = certificate.position
-            if certificate.ballot.node == me:
+            if mine:
                 self._env.faults.hit(FaultPoint.BEFORE_COMMIT_SENT)
+                voters = effect.register.voters
                 if change.repository == ACCESS_REPOSITORY.key:
-                    self._send_to_followers(
-                        self._cluster.peers.others, certificate, effect.register.voters
-                    )
+                    self._send_to_followers(self._cluster.peers.others, certificate, voters)
                 elif read_replicas := self._read_replicas(change.repository):
-                    self._send_to_followers(
-                        self._cluster.peers.others.intersection(read_replicas),
-                        certificate,
-                        effect.register.voters,
-                    )
+                    followers = self._cluster.peers.others.intersection(read_replicas)
+                    self._send_to_followers(followers, certificate, voters)
+
         if effect.snapshot or change.kind is not ChangeKind.UPDATE:
             self._update_large_files(effect)
-            if effect.snapshot or change.kind in (
-                ChangeKind.CREATE,
-                ChangeKind.DELETE,
-                ChangeKind.HANDOVER,
-            ):
+            if effect.snapshot or change.kind in _AFFECTS_PLACEMENT:
                 self._activity.transfers.changed.set()
             if change.kind is ChangeKind.HANDOVER:
                 self._activity.transfers.touch(change.repository)
+
         if effect.snapshot:
             self._applier.skip_to(effect.register)
             self._storage.skipped.set()
         else:
             self._applier.add(change, effect.register)
+
         for request in change.requests:
             if request.node == me and request.txn not in self._answers:
                 self._tasks.spawn(self._settle_records(change, certificate))
@@ -124,9 +119,9 @@ class Commits:
         """Store a handover's missing certificate.
         It is missing if a new voter's claim told this node of the handover (P12)."""
         with suppress(NodeError):
-            for entry in await self._storage.journal.history(
-                self._host.repository, certificate.position.version - 1, 1
-            ):
+            base = certificate.position.version - 1
+            entries = await self._storage.journal.history(self._host.repository, base, 1)
+            for entry in entries:
                 handover = entry.change.handover if entry.certificate is None else None
                 if handover and not certificate.flaw(handover.old, self._env.signer.verify_history):
                     await self.check_history(certificate)
@@ -144,12 +139,10 @@ class Commits:
         All nodes follow ``gitquorum/access``."""
         peers = self._cluster.peers
         for node in sorted(followers.difference(voters.nodes, peers.silent)):
-            peers.outbox.send_commit(
-                node,
-                Commit(
-                    self._host.repository, certificate.voters, certificate.position, certificate
-                ),
+            commit = Commit(
+                self._host.repository, certificate.voters, certificate.position, certificate
             )
+            peers.outbox.send_commit(node, commit)
 
     def _update_large_files(self, effect: Apply) -> None:
         before = self._applier.register.files
@@ -168,9 +161,8 @@ class Commits:
 
     async def _settle_records(self, change: Change, certificate: Certificate | None) -> None:
         entry = HistoryEntry(change, certificate, self._env.clock.wall_ms())
-        by = (
-            f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
-            if certificate
-            else "found in history"
-        )
+        if certificate:
+            by = f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
+        else:
+            by = "found in history"
         await self._activity.transactions.settle(change, OutcomeKind.COMMITTED, by, entry)

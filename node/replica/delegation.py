@@ -46,9 +46,8 @@ def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> 
     which are already on a quorum (O3)."""
     request = submitted.request
     levels = storage.journal.levels.current
-    small = request.update_count <= DELEGATION_UPDATES_MAX and len(
-        storage.store.inline(request.packs)
-    ) == len(request.packs)
+    few_updates = request.update_count <= DELEGATION_UPDATES_MAX
+    small = few_updates and len(storage.store.inline(request.packs)) == len(request.packs)
     return (
         submitted.kind is ChangeKind.UPDATE
         and repository != ACCESS_REPOSITORY.key
@@ -82,9 +81,8 @@ async def delegate_to_voter(
     """Pass the request to a voter.
     The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
     repository = register.repository
-    message = _message(
-        store, register, replace(submitted, tries=int(refusal.txn.partition(".")[2] or 1))
-    )
+    _, _, attempt = refusal.txn.partition(".")
+    message = _message(store, register, replace(submitted, tries=int(attempt or 1)))
     voters = register.voters
     problems = dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
@@ -98,16 +96,16 @@ async def delegate_to_voter(
         if peer not in voters.nodes:
             problems[peer] = "is not a voter"
             continue
+
         try:
             reply = await _send(config, cluster.peers, peer, message)
         except TransportError as error:
-            return replace(
-                refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN),
-                sent=True,
-            )
+            unknown = refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN)
+            return replace(unknown, sent=True)
         if reply.outcome is not None:
             return reply.outcome.as_received()
         problems[peer] = reply.refusal
+
     said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
     return refusal.with_reason(
         Reason.NO_QUORUM.worded(f"no voter took the request ({said}); nothing was voted on")
@@ -116,20 +114,19 @@ async def delegate_to_voter(
 
 def _message(store: ObjectStore, register: Register, submitted: Submitted) -> Delegate:
     request = submitted.request
+    packs_fit = sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX
     return Delegate(
-        register.repository,
-        register.position,
-        submitted.kind,
-        request,
-        store.inline(request.packs)
-        if sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX
-        else (),
-        submitted.tries,
-        submitted.atomic,
-        submitted.name,
-        submitted.after,
-        submitted.judged_head,
-        submitted.list_version,
+        repository=register.repository,
+        committed=register.position,
+        kind=submitted.kind,
+        request=request,
+        packs=store.inline(request.packs) if packs_fit else (),
+        tries=submitted.tries,
+        atomic=submitted.atomic,
+        name=submitted.name,
+        after=submitted.after,
+        judged_head=submitted.judged_head,
+        list_version=submitted.list_version,
     )
 
 

@@ -48,11 +48,10 @@ class DirtySet:
     def changed(self, register: Register, kind: ChangeKind | None, *, mine: bool) -> None:
         """Record a committed change.
         ``kind`` is ``None`` for a snapshot, which may have skipped changes of any kind."""
-        move = (
-            self._moves[register.repository]
-            if register.repository in self._moves
-            else self._new(register)
-        )
+        if register.repository in self._moves:
+            move = self._moves[register.repository]
+        else:
+            move = self._new(register)
         move.register = register
         move.changed = True
         move.mine = mine
@@ -71,10 +70,12 @@ class DirtySet:
     def checked(self, register: Register) -> None:
         """Request a check for obsolete packs.
         A scrub, a rejoin and the first git process after startup all trigger this."""
-        (self._moves.get(register.repository) or self._new(register)).checked = True
+        move = self._moves.get(register.repository) or self._new(register)
+        move.checked = True
 
     def walked(self, register: Register) -> None:
-        (self._moves.get(register.repository) or self._new(register)).walked = True
+        move = self._moves.get(register.repository) or self._new(register)
+        move.walked = True
 
     def _new(self, register: Register) -> DirtyEntry:
         move = DirtyEntry(register)

@@ -5,10 +5,14 @@ Everything runs on the event loop. The results of writes, staging and catch-up a
 events. A small push needs no task. Most callers can use a version once it is applied, but git must
 wait until it is written out (``applier.py``).
 
-    messaging.py   requests and replies of voters     journal_writer.py   writes to the journal
-    staging.py     objects for a vote                 commits.py          what follows a commit
-    catch_up.py    missed changes                     waiting_clients.py  clients that wait for an outcome
-    readiness.py   whether new voters are complete    delegation.py       requests that another node coordinates
+    messaging.py        requests and replies of voters
+    staging.py          objects for a vote
+    journal_writer.py   writes to the journal
+    commits.py          what follows a commit
+    waiting_clients.py  clients that wait for an outcome
+    catch_up.py         missed changes
+    readiness.py        whether new voters are complete
+    delegation.py       requests that another node coordinates
 """
 
 import asyncio
@@ -117,6 +121,8 @@ log = structlog.get_logger()
 
 STOPPING = "this node is stopping"
 
+_NEVER_DELEGATED = MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}
+
 
 class ReplicaHost:
     """Runs one repository's ``protocol.Replica`` on this node."""
@@ -139,12 +145,12 @@ class ReplicaHost:
         """The latest result of ``end_rounds``."""
         self.advertisements = Advertisements()
         self._receiving = Counter[str]()
-        """The idempotency keys of the pushes that this node is receiving, checking or waiting
-        for."""
+        """The idempotency keys of the pushes that this node receives, checks or waits for."""
         self._env = env
         self._storage = storage
         self._cluster = cluster
         self._activity = activity
+
         config = env.config
         self.voter, self.coordinator = machines(
             config.me,
@@ -176,26 +182,54 @@ class ReplicaHost:
         self._delegations: dict[TxnId, asyncio.Task[None]] = {}
         """The tasks that wait for an owner's reply, by submitted ID. A recall may end a request
         before that reply comes."""
+
         self.packs = Packs(
             env.config, storage, cluster, activity.transfers, repository, lambda: self.peers
         )
         self._messaging = Messaging(
-            env, storage, cluster.peers, activity.report, repository, self.packs, self._tasks
+            env=env,
+            storage=storage,
+            peers=cluster.peers,
+            report=activity.report,
+            repository=repository,
+            packs=self.packs,
+            tasks=self._tasks,
         )
         self._applier = Applier(storage, activity.alarms, self, loaded, self.packs, self._tasks)
         self._answers = WaitingClients(
             env.config, activity.transactions, self._applier, self._tasks
         )
         self._writer = JournalWriter(
-            env, storage, activity.transactions, self, self._messaging, self._applier, self._tasks
+            env=env,
+            storage=storage,
+            transactions=activity.transactions,
+            host=self,
+            messaging=self._messaging,
+            applier=self._applier,
+            tasks=self._tasks,
         )
         self._commits = Commits(
-            env, storage, cluster, activity, self, self._applier, self._answers, self._tasks
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            activity=activity,
+            host=self,
+            applier=self._applier,
+            answers=self._answers,
+            tasks=self._tasks,
         )
         self._staging = Staging(storage.store, activity.files, self.packs, self.feed, self._tasks)
         self._catching_up = CatchingUp(
-            env, storage, cluster, self, self._writer, self.packs, self._applier, self._tasks
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            replica=self,
+            writer=self._writer,
+            packs=self.packs,
+            applier=self._applier,
+            tasks=self._tasks,
         )
+
         self.suspect(cluster.peers.suspected)
         self.feed(Tick())
 
@@ -282,11 +316,9 @@ class ReplicaHost:
         status = self.voter.status(self.applied, str(self.aside or "")[:REASON_SHOWN_MAX])
         if self.progresses:
             status = replace(status, working=True)
-        return (
-            replace(status, committed=self._departure.committed)
-            if self._departure and not self.has_copy
-            else status
-        )
+        if self._departure and not self.has_copy:
+            status = replace(status, committed=self._departure.committed)
+        return status
 
     @contextmanager
     def receiving(self, key: str) -> Iterator[None]:
@@ -300,12 +332,13 @@ class ReplicaHost:
                 del self._receiving[key]
 
     def report(self, query: PushQuery) -> PushReport:
-        """Returns what this node knows about earlier copies of a push, apart from its history (D3,
-        D4)."""
+        """Returns what this node knows of earlier copies of a push, apart from history (D3, D4)."""
         key = query.key
         doubt = self.voter.record.in_doubt
-        # Their coordinator may have no record (C15).
-        changes = (*self._messaging.preparing, *([doubt] if doubt else ()))
+        # The coordinator of these changes may have no record of them (C15).
+        changes = list(self._messaging.preparing)
+        if doubt:
+            changes.append(doubt)
         in_doubt = any(request.key == key for change in changes for request in change.requests)
         pending = key in self._receiving or self._answers.has_key(key) or in_doubt
         return PushReport(
@@ -320,7 +353,8 @@ class ReplicaHost:
         if self._closed:
             self._cluster.peers.outbox.refuse(sender, number, message, str(self.aside))
             return
-        if isinstance(message, Commit) and (flaw := self._flaw(message)):
+        flaw = self._flaw(message) if isinstance(message, Commit) else None
+        if flaw:
             self.alarm(
                 f"a commit of {sender} carries an invalid certificate: {flaw}", set_aside=False
             )
@@ -356,7 +390,7 @@ class ReplicaHost:
             self._activity.transactions.on_reply(sender, message)
         elif message.seen:
             self._cluster.peers.epochs.learn(
-                each for each in message.seen if each[0] != self._env.config.me
+                (node, epoch) for node, epoch in message.seen if node != self._env.config.me
             )
         self.feed(Received(sender, message, self._cluster.peers.epochs.incarnations))
 
@@ -394,6 +428,7 @@ class ReplicaHost:
         txn = submitted.request.txn
         if txn in self._answers:
             raise Busy("an earlier attempt of this request is still waiting")
+
         answer = self._answers.expect(submitted)
         try:
             from_peer = submitted.in_round is not None
@@ -543,9 +578,8 @@ class ReplicaHost:
         if needed is None:
             return None
         accepted = self.voter.record.in_doubt
-        return needed.union(
-            self.register.packs, (pack.name for pack in (accepted.packs if accepted else ()))
-        )
+        accepted_packs = accepted.packs if accepted else ()
+        return needed.union(self.register.packs, (pack.name for pack in accepted_packs))
 
     async def is_collected(self) -> bool:
         """Calls ``Packs.is_collected`` with the value on disk."""
@@ -564,16 +598,16 @@ class ReplicaHost:
     ) -> bool:
         """Waits until git can read ``version`` (default: the last committed one) from disk (F2).
         See ``Applier.write_out``."""
-        return await self._applier.write_out(
-            self.register.position.version if version is None else version,
-            timeout_s,
-            patient=patient,
-        )
+        if version is None:
+            version = self.register.position.version
+        return await self._applier.write_out(version, timeout_s, patient=patient)
 
     async def write_out_objects(self) -> bool:
         """Writes out objects for the git process that validates a push (F2).
         Returns False if some may still be missing."""
-        return self.register.position.version <= await self._applier.write_out_objects(WRITE_OUT_S)
+        committed = self.register.position.version
+        on_disk = await self._applier.write_out_objects(WRITE_OUT_S)
+        return committed <= on_disk
 
     async def read_blobs(self, register: Register, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
         """Reads blobs of ``register``, which must come from this replica. Lost blobs are omitted
@@ -584,7 +618,8 @@ class ReplicaHost:
         """
         if not oids:
             return {}
-        if await self._applier.write_out_objects(WRITE_OUT_S) < register.position.version:
+        on_disk = await self._applier.write_out_objects(WRITE_OUT_S)
+        if on_disk < register.position.version:
             raise ReadUnavailable(
                 f"this node cannot write the files of {register.name} now; try again, "
                 "or ask another node"
@@ -622,6 +657,7 @@ class ReplicaHost:
             return
         if isinstance(event, Requested | Submitted) and not self._machine.can_handle(event):
             raise NodeError(f"this replica is set aside: {self.aside}")
+
         now = self._env.clock.now()
         if now > self._timer_at + OVERDUE_S:
             self._timer_at = now
@@ -656,12 +692,8 @@ class ReplicaHost:
             case Reply(number, Promise() as promise):
                 self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
-                if (
-                    self._departure
-                    and not self.has_copy
-                    and isinstance(message, Refused)
-                    and message.moved
-                ):
+                departed = self._departure and not self.has_copy
+                if departed and isinstance(message, Refused) and message.moved:
                     message = replace(message, moved=self._departure)
                 self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
@@ -683,12 +715,7 @@ class ReplicaHost:
             case Answer(submitted, outcome):
                 self._answer(submitted, outcome)
             case DelegateToOwner():
-                self._activity.transactions.delegated_to_owner(
-                    effect.txn, self.register.position.version
-                )
-                txn = effect.submitted.request.txn
-                self._end_delegation(txn)
-                self._delegations[txn] = self._tasks.spawn(self._delegate_to_owner(effect))
+                self._begin_delegation(effect)
             case RoundsEnded():
                 self.rounds_ended = effect
             case Settle():
@@ -696,17 +723,7 @@ class ReplicaHost:
             case Wake(at):
                 self._wake(at)
             case CheckReadiness():
-                self._tasks.spawn(
-                    check_readiness(
-                        self._env.config,
-                        self._storage,
-                        self._cluster.peers,
-                        self._activity,
-                        self,
-                        effect,
-                        self.feed,
-                    )
-                )
+                self._check_readiness(effect)
             case Alarm(reason):
                 self.alarm(reason, set_aside=False)
             case KeepAside(aside):
@@ -723,6 +740,24 @@ class ReplicaHost:
         else:
             self._answers.answer_when_visible(txn, outcome)
 
+    def _check_readiness(self, effect: CheckReadiness) -> None:
+        check = check_readiness(
+            config=self._env.config,
+            storage=self._storage,
+            peers=self._cluster.peers,
+            activity=self._activity,
+            copy=self,
+            effect=effect,
+            feed=self.feed,
+        )
+        self._tasks.spawn(check)
+
+    def _begin_delegation(self, effect: DelegateToOwner) -> None:
+        self._activity.transactions.delegated_to_owner(effect.txn, self.register.position.version)
+        txn = effect.submitted.request.txn
+        self._end_delegation(txn)
+        self._delegations[txn] = self._tasks.spawn(self._delegate_to_owner(effect))
+
     def _end_delegation(self, txn: TxnId) -> None:
         waiting = self._delegations.pop(txn, None)
         if waiting:
@@ -733,11 +768,7 @@ class ReplicaHost:
         voters do it themselves. A request that was delegated to this node goes back to its sender
         (C10)."""
         submitted = self._answers.submitted(txn)
-        if (
-            submitted
-            and submitted.in_round is None
-            and submitted.kind not in MAINTENANCE - {ChangeKind.LABEL, ChangeKind.MARK}
-        ):
+        if submitted and submitted.in_round is None and submitted.kind not in _NEVER_DELEGATED:
             self._activity.transactions.delegated(txn)
             outcome = await delegate_to_voter(
                 self._env.config,
@@ -747,14 +778,11 @@ class ReplicaHost:
                 submitted,
                 outcome,
             )
-        if outcome.position is not None and (
-            self.has_copy or self.repository == ACCESS_REPOSITORY.key
-        ):
-            self.catch_up(
-                outcome.position.version,
-                tuple(vote.node for vote in outcome.votes),
-                outcome.position,
-            )
+
+        follows = self.has_copy or self.repository == ACCESS_REPOSITORY.key
+        if outcome.position is not None and follows:
+            holders = tuple(vote.node for vote in outcome.votes)
+            self.catch_up(outcome.position.version, holders, outcome.position)
             self._answers.answer_when_visible(txn, outcome)
         else:
             self._answers.answer(txn, outcome)
@@ -777,9 +805,8 @@ class ReplicaHost:
             if self._timer is not None:
                 self._timer.cancel()
             self._timer_at = at
-            self._timer = asyncio.get_running_loop().call_later(
-                max(0.0, at - self._env.clock.now()), self._on_timer
-            )
+            delay_s = max(0.0, at - self._env.clock.now())
+            self._timer = asyncio.get_running_loop().call_later(delay_s, self._on_timer)
 
     def _on_timer(self) -> None:
         overdue = self._env.clock.now() > self._timer_at + OVERDUE_S
@@ -793,11 +820,8 @@ class ReplicaHost:
         """Builds the certificate for a decision (C4)."""
         self._activity.transactions.decided(self.repository, decision.ballot)
         self._env.faults.hit(FaultPoint.BEFORE_DECISION)
-        self._next.append(
-            Decided(
-                decision.change, self._messaging.certificate(decision, self.register.voters.digest)
-            )
-        )
+        certificate = self._messaging.certificate(decision, self.register.voters.digest)
+        self._next.append(Decided(decision.change, certificate))
 
     def _settle(self) -> None:
         if not self._settling:

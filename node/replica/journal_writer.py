@@ -1,5 +1,4 @@
-"""Performs a replica's writes to the journal, and feeds each result back to its machine as an
-event."""
+"""Performs a replica's writes to the journal, and feeds each result back to its machine."""
 
 import asyncio
 from collections.abc import Sequence
@@ -17,10 +16,7 @@ from node.protocol.consensus.coordinator import Coordinator
 from node.protocol.consensus.coordinator_states import State
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.consensus.voter import Voter
-from node.protocol.events import (
-    Event,
-    Written,
-)
+from node.protocol.events import Event, Written
 from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import Change, ChangeKind
@@ -120,14 +116,17 @@ class JournalWriter:
         for step in proved:
             if step.change.position.version <= self._host.register.position.version:
                 continue
-            if step.needs_objects and (missing := await store.missing(step.change)):
-                raise DiskRefused(f"objects are missing: {missing[0].name}")
+            if step.needs_objects:
+                missing = await store.missing(step.change)
+                if missing:
+                    raise DiskRefused(f"objects are missing: {missing[0].name}")
             packs = store.inline(step.change.packs) if step.needs_objects else ()
             writes.append((CommitOp(self._host.repository, step.change), step.certificate, packs))
         if writes:
-            await asyncio.wait(
-                [self._write_with(op, certificate, packs) for op, certificate, packs in writes]
-            )
+            started = [
+                self._write_with(op, certificate, packs) for op, certificate, packs in writes
+            ]
+            await asyncio.wait(started)
 
     async def skip_to(self, snapshot: Snapshot) -> None:
         """Commit a verified snapshot whose objects are staged (K9)."""
@@ -171,7 +170,8 @@ class JournalWriter:
                 self._not_written(op, error)
             else:
                 kept = stack.pop_all()
-                self._write_with(op, None, ()).add_done_callback(lambda _: kept.close())
+                writing = self._write_with(op, None, ())
+                writing.add_done_callback(lambda _: kept.close())
 
     def _write_with(
         self, op: Op, certificate: Certificate | None, packs: tuple[InlinePack, ...]
@@ -203,9 +203,8 @@ class JournalWriter:
         if before is None or op.change is None or before.position != op.change.position:
             self.accepted_at = now
         if op.ballot.node == self._host.voter.me:
-            self._transactions.accepted(
-                op, now - began_at, sent=self._host.coordinator.state is not State.ISSUING
-            )
+            sent = self._host.coordinator.state is not State.ISSUING
+            self._transactions.accepted(op, now - began_at, sent=sent)
         else:
             self._messaging.accepted(op.ballot, now - began_at)
 
@@ -241,9 +240,5 @@ class JournalWriter:
                 error=problem,
             )
             if not (self._host.closed or self._storage.journal.failed):
-                self._host.set_aside(
-                    SetAside(
-                        Cause.NOT_APPLIED,
-                        f"version {position.version} cannot be written: {problem}",
-                    )
-                )
+                reason = f"version {position.version} cannot be written: {problem}"
+                self._host.set_aside(SetAside(Cause.NOT_APPLIED, reason))

@@ -106,11 +106,9 @@ class Messaging:
                 "not sent again, the retry budget is spent", peer=to, repository=self._repository
             )
             return
-        self._peers.outbox.send(
-            to,
-            self._complete(message) if isinstance(message, Prepare) else message,
-            message.deadline_s,
-        )
+        if isinstance(message, Prepare):
+            message = self._complete(message)
+        self._peers.outbox.send(to, message, message.deadline_s)
 
     def keep_alive(self, effect: SendKeepalive) -> None:
         if self._storage.journal.levels.current.allows(Feature.KEEPALIVES):
@@ -125,17 +123,16 @@ class Messaging:
     def _complete(self, prepare: Prepare) -> Prepare:
         """Add the small packs to a prepare, and list this node as a holder of all objects. All
         peers are sent the same ``Prepare`` instance, so that it is encoded only once."""
-        if self._prepare[0] is not prepare:
+        original, completed = self._prepare
+        if original is not prepare:
             forks = prepare.change.requests[0].parent
             holders = (self._env.config.me, *prepare.holders)
             # A fork's packs are linked already.
             packs = () if forks else self._storage.store.inline(prepare.change.packs)
-            self._prepare = (
-                prepare,
-                replace(prepare, packs=for_one_message(packs), holders=holders),
-            )
-        assert self._prepare[1] is not None
-        return self._prepare[1]
+            completed = replace(prepare, packs=for_one_message(packs), holders=holders)
+            self._prepare = (prepare, completed)
+        assert completed is not None
+        return completed
 
     def sent(self) -> None:
         """Drop the cached prepare, whose packs may be large.
@@ -143,8 +140,7 @@ class Messaging:
         self._prepare = (None, None)
 
     def _repeats(self, to: NodeId, message: Claim | Prepare | Abort) -> bool:
-        """Whether this request repeats the last unanswered request of the same kind to this
-        peer."""
+        """Whether this request repeats the last unanswered one of its kind to this peer."""
         again = self._last_sent.get((to, type(message))) == message.ballot
         self._last_sent[to, type(message)] = message.ballot
         return again
@@ -166,8 +162,8 @@ class Messaging:
         ):
             self._tasks.spawn(self._reply_promise(request, message, message.accepted.change))
             return
-        if isinstance(message, Vote) and (waiting := self._requests.get(request)) is not None:
-            message = self._complete_vote(message, waiting)
+        if isinstance(message, Vote) and request in self._requests:
+            message = self._complete_vote(message, self._requests[request])
         self._post(request, message)
 
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
@@ -175,13 +171,8 @@ class Messaging:
         back (R4)."""
         if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return promise
-        return replace(
-            promise,
-            seen=(
-                (self._env.config.me, self._storage.journal.epochs.epoch),
-                *self._peers.epochs.among(peers),
-            ),
-        )
+        own = (self._env.config.me, self._storage.journal.epochs.epoch)
+        return replace(promise, seen=(own, *self._peers.epochs.among(peers)))
 
     def accepted(self, ballot: Ballot, disk_s: float) -> None:
         """Record how long it took to write a peer's proposal to the journal."""
@@ -191,12 +182,11 @@ class Messaging:
 
     def _complete_vote(self, vote: Vote, request: _PeerRequest) -> Vote:
         """Add this node's timings to a vote, and sign it if it is a yes."""
-        signature = (
-            self._env.signer.sign(vote.statement.encode()) if vote.kind is VoteKind.YES else b""
-        )
-        held_s = self._env.clock.now() - self._peers.outbox.arrived_at(
-            request.sender, request.number
-        )
+        signature = b""
+        if vote.kind is VoteKind.YES:
+            signature = self._env.signer.sign(vote.statement.encode())
+        now = self._env.clock.now()
+        held_s = now - self._peers.outbox.arrived_at(request.sender, request.number)
         # A duplicate prepare may have arrived during the write.
         disk_s = request.disk_s if request.disk_s < held_s else held_s
         return replace(
@@ -215,11 +205,8 @@ class Messaging:
         objects are here (V1)."""
         try:
             packs = await self._packs.small(change)
-            missing = [
-                pack
-                for pack in await self._storage.store.missing(change)
-                if pack.sha256 not in packs
-            ]
+            not_stored = await self._storage.store.missing(change)
+            missing = [pack for pack in not_stored if pack.sha256 not in packs]
         except NodeError as error:
             log.error(
                 "objects of an accepted change unreadable",
@@ -252,17 +239,23 @@ class Messaging:
 
         def signed(kind: StatementKind) -> SignedVote:
             statement = Statement(
-                kind, self._repository, voters, quorum, position, ballot, incarnation
+                kind=kind,
+                repository=self._repository,
+                voters=voters,
+                quorum=quorum,
+                position=position,
+                ballot=ballot,
+                incarnation=incarnation,
             )
             return SignedVote(signer.node, incarnation, signer.sign(statement.encode()))
 
         votes = (*decision.votes, signed(StatementKind.YES_CHANGE))
         return Certificate(
-            self._repository,
-            voters,
-            quorum,
-            position,
-            ballot,
-            votes,
-            signed(StatementKind.DECISION),
+            repository=self._repository,
+            voters=voters,
+            quorum=quorum,
+            position=position,
+            ballot=ballot,
+            votes=votes,
+            decision=signed(StatementKind.DECISION),
         )

@@ -32,8 +32,7 @@ from node.replica.transfer.moves import Transfers
 
 @dataclass(frozen=True, slots=True)
 class Environment:
-    """The process's inputs: settings, time, randomness, keys, and the faults that a test
-    injects."""
+    """The process's inputs: settings, time, randomness, keys, and injected faults."""
 
     config: Config
     clock: ClusterClock
@@ -59,8 +58,7 @@ class Storage:
 
 @dataclass(frozen=True, slots=True)
 class ClusterView:
-    """The cluster as this node sees it: its nodes, how to reach them, and where repositories
-    are."""
+    """This node's view of the cluster: its nodes, how to reach them, and where repositories are."""
 
     nodes: Nodes
     peers: Peers

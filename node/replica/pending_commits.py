@@ -13,17 +13,14 @@ Writing = asyncio.Future[tuple[WriteVerdict, AcceptorRecord]]
 
 
 def unwritten(commit: Writing) -> str:
-    """Given the finished journal write of a commit, return its error message, or "" if it
-    succeeded."""
+    """Return the error message of a commit's finished journal write, or "" if it succeeded."""
     error = commit.exception()
     if error is not None:
         return str(error) or type(error).__name__
     verdict, _ = commit.result()
-    return (
-        ""
-        if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED)
-        else f"the journal says {verdict.value}"
-    )
+    if verdict in (WriteVerdict.DONE, WriteVerdict.REPEATED):
+        return ""
+    return f"the journal says {verdict.value}"
 
 
 class PendingCommits:

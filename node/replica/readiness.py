@@ -58,11 +58,9 @@ async def lost_here(storage: Storage, activity: NodeActivity, register: Register
     """Return the missing data that this node has failed to fetch.
     The repository can be moved without that data."""
     repository = register.repository
-    skipped = (
-        await storage.journal.skipped(repository)
-        if repository in activity.transfers.unfilled
-        else range(0)
-    )
+    skipped = range(0)
+    if repository in activity.transfers.unfilled:
+        skipped = await storage.journal.skipped(repository)
     files = await storage.store.files.lacking(
         [file for file in activity.files.lost if file.sha256 in register.files]
     )
@@ -88,13 +86,9 @@ async def check_readiness(
     effect: CheckReadiness,
     feed: Callable[[Ready], None],
 ) -> None:
-    """Query the new voters, and feed a ``Ready`` event for each voter that has caught up to the
-    base (P3)."""
-    question = CheckCopy(
-        copy.register.repository,
-        effect.base,
-        lost=await lost_here(storage, activity, copy.register),
-    )
+    """Query the new voters, and feed a ``Ready`` event for each that has reached the base (P3)."""
+    lost = await lost_here(storage, activity, copy.register)
+    question = CheckCopy(copy.register.repository, effect.base, lost=lost)
 
     async def query(node: NodeId) -> None:
         with suppress(NodeError):

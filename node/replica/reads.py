@@ -77,8 +77,7 @@ class Reader:
             replica.readers -= 1
 
     async def confirm(self, replica: ReplicaHost, at_least: int = 0) -> Register:
-        """Perform a linearizable read, and record its time so that later bounded reads can rely on
-        it."""
+        """Perform a linearizable read, and record its time for later bounded reads."""
         asked_at = self._clock.instant()
         register = await self.linearizable(replica, at_least)
         replica.confirmation.renew(asked_at)
@@ -112,8 +111,7 @@ class Reader:
             replica.readers -= 1
 
     def check(self, replica: ReplicaHost) -> None:
-        """Raise ``ReadUnavailable`` if a linearizable read would be refused without querying any
-        peer."""
+        """Raise ``ReadUnavailable`` if a linearizable read would be refused before any query."""
         refuse_if_set_aside(replica)
         self._majority.check(replica.register.voters, replica.status())
 
@@ -171,9 +169,10 @@ class _Read:
     def _beyond(self, wall: Barrier) -> bool:
         """Whether the requested version is known not to exist.
         While a handover is in doubt, new voters may have it (P4)."""
-        return wall.applied < self._at_least and not (
-            wall.doubtful and self._reader._nodes.from_list
-        )
+        if wall.applied >= self._at_least:
+            return False
+        may_have_moved = wall.doubtful and self._reader._nodes.from_list
+        return not may_have_moved
 
     def _unknown(self, wall: Barrier) -> VersionNotReached:
         return VersionNotReached(
@@ -188,9 +187,8 @@ class _Read:
         holders = tuple(
             node for node, status in answers.items() if status.committed.version == committed
         )
-        self._replica.catch_up(
-            committed, holders, answers[holders[0]].committed if holders else None
-        )
+        position = answers[holders[0]].committed if holders else None
+        self._replica.catch_up(committed, holders, position)
 
 
 class _Linearizable(_Read):
@@ -209,39 +207,38 @@ class _Linearizable(_Read):
                 await self._follow(changed)
                 continue
             refuse_if_set_aside(replica)  # a rejoin may have closed the replica meanwhile
+
             wall = barrier(answers.values())
             if self._beyond(wall):
                 raise self._unknown(wall)
-            if replica.applied >= max(wall.applied, self._at_least) and wall.holds(
-                asked, replica.applied_register.voters
-            ):
+            recent_enough = replica.applied >= max(wall.applied, self._at_least)
+            if recent_enough and wall.holds(asked, replica.applied_register.voters):
                 return replica.applied_register
+
             self._prefetch(wall, answers)
             if not replica.votes and reader._catalog.keeps_read_replica(replica.repository):
-                behind = replica.applied < wall.applied - wall.doubtful
-                self._timeout_s = max(self._timeout_s, CATCH_UP_S) if behind else self._timeout_s
+                committed = wall.applied - 1 if wall.doubtful else wall.applied
+                if replica.applied < committed:
+                    self._timeout_s = max(self._timeout_s, CATCH_UP_S)
             working = any(status.working for status in answers.values())
             self._extend(working or self._waited_s > asked_at_s + LATE_S)
-            if (
-                wall.doubtful
-                and not working
-                and self._waited_s > reader._timing.of(replica.voter.record.in_doubt).prepare_s
-            ):
-                replica.settle(wall.applied - 1)
+            if wall.doubtful and not working:
+                timing = reader._timing.of(replica.voter.record.in_doubt)
+                if self._waited_s > timing.prepare_s:
+                    replica.settle(wall.applied - 1)
+
             if await self._applied(wall.applied, ask_again=wall.doubtful):
                 refuse_if_set_aside(replica)
                 # If the change was a handover, query the new voters, which may have acknowledged
                 # later changes (P4).
-                if replica.applied >= self._at_least and wall.holds(
-                    asked, replica.applied_register.voters
-                ):
+                recent_enough = replica.applied >= self._at_least
+                if recent_enough and wall.holds(asked, replica.applied_register.voters):
                     return replica.applied_register
             if not self._left_s:
-                doubt = (
-                    "a change in doubt is not settled yet"
-                    if wall.doubtful
-                    else f"this node does not have version {wall.applied} yet"
-                )
+                if wall.doubtful:
+                    doubt = "a change in doubt is not settled yet"
+                else:
+                    doubt = f"this node does not have version {wall.applied} yet"
                 raise ReadUnavailable(f"{doubt}; try again, or ask for local consistency")
 
 
@@ -260,13 +257,15 @@ class _LocalRead(_Read):
             except VotersChanged as changed:
                 await self._follow(changed)
                 continue
+
             known = 0
             if answers:
                 wall = barrier(answers.values())
                 if len(answers) >= asked.majority and self._beyond(wall):
                     raise self._unknown(wall)
-                known = wall.applied - wall.doubtful
+                known = wall.applied - 1 if wall.doubtful else wall.applied
                 self._prefetch(wall, answers)
+
             applied = await self._applied(self._at_least, ask_again=known < self._at_least)
             refuse_if_set_aside(replica)
             if applied:
@@ -279,8 +278,7 @@ class _LocalRead(_Read):
 
 
 def refuse_if_set_aside(replica: ReplicaHost) -> None:
-    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or if this node has no
-    copy."""
+    """Raise ``ReadUnavailable`` if this replica's data may be wrong, or this node has no copy."""
     if (
         replica.voter.abstains
         and not replica.has_copy

@@ -52,10 +52,11 @@ async def replay(config: Config, journal: Journal, store: ObjectStore) -> None:
     for repository in dict.fromkeys((*dict(unsynced), *in_doubt)):
         # These errors recur below, and are reported there.
         with suppress(JournalDamaged, WrongKind, PermissionDenied):
-            removed.update(
-                await _remove_leftovers(store, await journal.load(repository, config.voters))
-            )
-    removed.update(await store.cleanup.remove_leftovers(await _packs_in_use(journal)))
+            loaded = await journal.load(repository, config.voters)
+            removed.update(await _remove_leftovers(store, loaded))
+    in_use = await _packs_in_use(journal)
+    removed.update(await store.cleanup.remove_leftovers(in_use))
+
     for repository, synced in unsynced:
         async with _aside_if_damaged(journal, repository):
             await replay_one(config, journal, store, repository, synced)
@@ -72,7 +73,8 @@ def orphaned(name: str, register: Register) -> bool:
 
 
 async def keep_aside(store: ObjectStore, name: str) -> None:
-    log.warning("repository kept aside", repository=name, kept=await store.cleanup.keep_aside(name))
+    kept = await store.cleanup.keep_aside(name)
+    log.warning("repository kept aside", repository=name, kept=kept)
 
 
 @asynccontextmanager
@@ -101,11 +103,11 @@ async def _rewrite_early_packs(
     loaded = await journal.load(repository, config.voters)
     change = loaded.record.in_doubt
     if change is not None and loaded.register.exists:
-        small = [
-            (pack, inline)
-            for pack in change.packs
-            if (inline := await journal.inline_pack(pack)) is not None
-        ]
+        small = []
+        for pack in change.packs:
+            inline = await journal.inline_pack(pack)
+            if inline is not None:
+                small.append((pack, inline))
         await store.rewrite_torn(loaded.register.name, small)
 
 
@@ -140,15 +142,13 @@ async def _remove_all_leftovers(
     async with aclosing(store.cleanup.folders()) as names:
         async for name in names:
             try:
-                register = (
-                    await journal.load(RepositoryName.parse(name).key, config.voters)
-                ).register
+                loaded = await journal.load(RepositoryName.parse(name).key, config.voters)
             except JournalDamaged as error:
                 log.error(
                     "existence unknown, the journal is damaged", repository=name, error=str(error)
                 )
                 continue
-            if orphaned(name, register):
+            if orphaned(name, loaded.register):
                 await keep_aside(store, name)
                 removed["repositories"] += 1
             else:

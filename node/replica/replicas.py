@@ -76,8 +76,7 @@ class Replicas:
         return await asyncio.shield(loading)
 
     def at_hand(self, repository: RepoId) -> ReplicaHost | None:
-        """Return the replica if it is in memory and this node is serving, and mark it as recently
-        used."""
+        """Return the replica if it is in memory and this node is serving, and mark it as used."""
         known = self._loaded.get(repository) if self.open else None
         if known is not None:
             if (
@@ -101,10 +100,8 @@ class Replicas:
         """The age of the oldest change in doubt.
         A replica with a change in doubt stays in memory."""
         now = self._env.clock.now()
-        return now - min(
-            (replica.accepted_at for replica in self._loaded.values() if replica.in_doubt),
-            default=now,
-        )
+        accepted = (replica.accepted_at for replica in self._loaded.values() if replica.in_doubt)
+        return now - min(accepted, default=now)
 
     def check(self) -> None:
         """Raise ``NotAMember`` if this node is not serving repositories."""
@@ -135,7 +132,8 @@ class Replicas:
         doubts and fetch the objects."""
         await self._journal.flush()
         unsynced = [repository for repository, _ in await self._journal.unsynced()]
-        for repository in dict.fromkeys((*await self._journal.in_doubt(), *unsynced)):
+        in_doubt = await self._journal.in_doubt()
+        for repository in dict.fromkeys((*in_doubt, *unsynced)):
             try:
                 await self.get(repository)
             except Exception as error:
@@ -159,11 +157,10 @@ class Replicas:
     async def aside(self, repository: RepoId) -> SetAside | None:
         """Why the replica is set aside, if it is. Raises ``StorageError``."""
         replica = self.peek(repository)
-        return (
-            replica.aside
-            if replica
-            else (await self._journal.load(repository, self._members)).aside
-        )
+        if replica:
+            return replica.aside
+        loaded = await self._journal.load(repository, self._members)
+        return loaded.aside
 
     async def reload(self, repository: RepoId, reason: str) -> ReplicaHost:
         """Drop the replica from memory and load it again from the journal, because it is set aside
@@ -173,9 +170,8 @@ class Replicas:
         Raises:
             NotAMember, StorageError: as for ``get``.
         """
-        work = self._reload_state(
-            repository, self._loaded.pop(repository, None), self._loading.get(repository), reason
-        )
+        old = self._loaded.pop(repository, None)
+        work = self._reload_state(repository, old, self._loading.get(repository), reason)
         return await asyncio.shield(self._load_by(repository, work))
 
     async def drop(self, repository: RepoId, moved: Moved) -> bool:
@@ -185,9 +181,9 @@ class Replicas:
         if old is None or old.voters != moved.voters or self._env.config.me in moved.voters.nodes:
             return False
         del self._loaded[repository]
-        return not (
-            await asyncio.shield(self._load_by(repository, self._drop(old, moved)))
-        ).has_copy
+        dropping = self._load_by(repository, self._drop(old, moved))
+        replica = await asyncio.shield(dropping)
+        return not replica.has_copy
 
     async def _drop(self, old: ReplicaHost, moved: Moved) -> ReplicaHost:
         await old.write_out()
@@ -219,7 +215,7 @@ class Replicas:
         for loading in list(self._loading.values()):
             loading.cancel()
         await asyncio.gather(*self._loading.values(), *self._closing, return_exceptions=True)
-        # git reads files.
+        # Write the changes out, so that git finds them while the node is stopped.
         await asyncio.gather(
             *(replica.write_out() for replica in self._loaded.values() if replica.busy)
         )
@@ -236,12 +232,8 @@ class Replicas:
         with suppress(TimeoutError):
             async with asyncio.timeout(LAST_SYNCS_S):
                 for first in range(0, len(unsynced), LAST_SYNCS_AT_ONCE):
-                    await asyncio.gather(
-                        *(
-                            replica.sync()
-                            for replica in unsynced[first : first + LAST_SYNCS_AT_ONCE]
-                        )
-                    )
+                    batch = unsynced[first : first + LAST_SYNCS_AT_ONCE]
+                    await asyncio.gather(*(replica.sync() for replica in batch))
 
     def _load_by(
         self, repository: RepoId, work: Coroutine[None, None, ReplicaHost]
@@ -316,7 +308,9 @@ class Replicas:
         Keep ``spare``, which was just loaded and is not used yet."""
         surplus = len(self._loaded) - REPLICAS_MAX
         idle = (
-            known for known in self._loaded.items() if known[1] is not spare and not known[1].busy
+            (repository, replica)
+            for repository, replica in self._loaded.items()
+            if replica is not spare and not replica.busy
         )
         for repository, replica in list(islice(idle, surplus)):
             del self._loaded[repository]

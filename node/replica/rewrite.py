@@ -43,11 +43,11 @@ async def write_register(
         await store.clear(register)
     if register.exists:
         needs = register.needs(since)
-        small = [
-            inline
-            for pack in needs.packs
-            if (inline := await journal.inline_pack(pack)) is not None
-        ]
+        small = []
+        for pack in needs.packs:
+            inline = await journal.inline_pack(pack)
+            if inline is not None:
+                small.append(inline)
         kept = {inline.sha256 for inline in small}
         absent = [pack for pack in await store.missing(needs) if pack.sha256 not in kept]
         if absent:

@@ -66,7 +66,9 @@ async def staged_snapshot(
         try:
             pages, incoming = await _received(storage.journal, peers, here, holder)
             snapshot = await _proved(signer, here, pages, known_committed, incoming)
-            await _stage(storage.store, packs, here, snapshot, pages, (holder, *holders), lossy)
+            await _stage(
+                storage.store, packs, here, snapshot, pages, holders=(holder, *holders), lossy=lossy
+            )
         except (NoSnapshot, HistoryRefused, TransportError, PackRefused) as error:
             failures.append(f"{holder}: {error}")
         else:
@@ -136,19 +138,10 @@ async def _proved(
     def flaw(voters: VoterSet, certificate: Certificate) -> str | None:
         return certificate.flaw(voters, signer.verify_history)
 
-    work = partial(
-        proved,
-        here.repository,
-        pages,
-        flaw,
-        frozenset(known),
-        incoming.with_rest if incoming else RefTable,
-    )
-    snapshot = (
-        await asyncio.to_thread(work)
-        if any(page.refs or page.files for page in pages[1:])
-        else work()
-    )
+    to_table = incoming.with_rest if incoming else RefTable
+    work = partial(proved, here.repository, pages, flaw, frozenset(known), to_table)
+    large = any(page.refs or page.files for page in pages[1:])
+    snapshot = await asyncio.to_thread(work) if large else work()
     if snapshot.register.position.version <= here.position.version:
         raise NoSnapshot("the peer has no newer version")
     if here.position.version and not snapshot.register.voters.may_follow(here.voters):
@@ -167,9 +160,8 @@ async def _stage(
 ) -> None:
     needs = snapshot.register.needs(here.position.version)
     try:
-        problem = await packs.stage_change(
-            needs, holders, tuple(pack for page in pages for pack in page.packs)
-        )
+        inline = tuple(pack for page in pages for pack in page.packs)
+        problem = await packs.stage_change(needs, holders, inline)
         if problem and not lossy:
             raise NoSnapshot(problem)
     except BaseException:
@@ -183,6 +175,6 @@ async def _stage(
             version=needs.position.version,
             error=problem,
         )
-        # One by one, so that an unavailable pack does not block the rest.
+        # Stage the packs one by one, so that an unavailable pack does not block the rest.
         for pack in await store.missing(needs):
             await packs.stage((pack,), holders)

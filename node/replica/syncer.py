@@ -28,8 +28,9 @@ log = structlog.get_logger()
 
 SYNC_DELAY_S = 1.0
 """The delay before changes are written out and synced."""
-SYNC_DELAY_SYNCS, SYNC_DELAY_S_MAX = 20, 10.0
-"""On a slow disk, the delay is as long as this many syncs, up to a limit.
+SYNC_DELAY_S_MAX = 10.0
+SYNC_DELAY_SYNCS = 20
+"""On a slow disk, the delay is as long as this many syncs, up to ``SYNC_DELAY_S_MAX``.
 Most of the disk's time is then left for votes."""
 DEFERRED_DELAYS = 20
 """A sync is deferred for at most this many delays. After 30 s, Linux writes the files back by
@@ -148,8 +149,7 @@ class Syncer:
         )
 
     async def _sync(self) -> None:
-        """Write out the waiting changes, sync them, then let the journal drop its copies of small
-        packs.
+        """Write out the waiting changes, sync them, then let the journal drop its small packs.
 
         A failed fsync is never simply retried, because the retry would succeed without proving
         anything. If the disk fails, this node stops voting until it restarts and replays. If the
@@ -171,10 +171,8 @@ class Syncer:
         due_at = now() + DEFERRED_DELAYS * SYNC_DELAY_S
         earlier = deque([0, 0], maxlen=2)
         while True:
-            delay_s = max(
-                pause_s,
-                min(SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s, SYNC_DELAY_S_MAX),
-            )
+            slow_disk_s = SYNC_DELAY_SYNCS * self._storage.journal.write_delay_s
+            delay_s = max(pause_s, min(slow_disk_s, SYNC_DELAY_S_MAX))
             with suppress(TimeoutError):
                 async with asyncio.timeout(delay_s):
                     await self._hurry.wait()
@@ -184,6 +182,7 @@ class Syncer:
             troubled = self._rewrite_first or self._denied or self._writer.stuck
             if self._sync_wanted or troubled or crowded or now() >= due_at:
                 break
+
             deferred.add(self._repository)
             self._writer.want(max(self._writer.journaled, earlier[0]))
             earlier.append(self._writer.applied)
@@ -192,6 +191,7 @@ class Syncer:
                     await self._waiters.until(
                         lambda: self._writer.last_waiting is not None or self._sync_wanted
                     )
+
         deferred.discard(self._repository)
         self._hurry.clear()
         self._sync_wanted = False
@@ -212,13 +212,16 @@ class Syncer:
                 return  # the journal accepts no more writes; the next start replays it
             if self._writer.disk_version == self.synced and not self._rewrite_first:
                 return  # the next change that is written out schedules another sync
+
             try:
                 if self._rewrite_first and not await self._writer.rewrite():
                     continue
                 version = self._writer.disk_version
                 register = self._writer.disk_register
-                if register.name and (said := await self._storage.store.sync(register.name)):
-                    self._storage.damage_signs.add(register, said)
+                if register.name:
+                    damage = await self._storage.store.sync(register.name)
+                    if damage:
+                        self._storage.damage_signs.add(register, damage)
                 await self._storage.journal.mark_synced(self._repository, version)
             except DiskFailed as error:
                 log.error("sync failed", repository=self._repository, error=str(error))
@@ -244,6 +247,7 @@ class Syncer:
                 pause_s = SYNC_RETRY.after(pause_s)
                 self._rewrite_first = True
                 continue
+
             pause_s = SYNC_DELAY_S
             self._rewrite_first = False
             self.synced = version

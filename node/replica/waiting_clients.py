@@ -70,7 +70,8 @@ class WaitingClients:
             outcome = self._with_base(txn, outcome)
         if answer is not None and not answer.done():
             answer.set_result(outcome)
-        if self._transactions.end(txn, outcome) is None:
+        record = self._transactions.end(txn, outcome)
+        if record is None:
             self._tasks.spawn(self._transactions.end_again(txn, outcome))
 
     async def give_up(self, reason: str, voters: VoterSet) -> None:
@@ -99,11 +100,9 @@ class WaitingClients:
             return outcome
         txn, version = last_try
         applied = self._applier.register
-        return replace(
-            outcome,
-            txn=txn,
-            base=Base(applied.repository, applied.position.version if version is None else version),
-        )
+        if version is None:
+            version = applied.position.version
+        return replace(outcome, txn=txn, base=Base(applied.repository, version))
 
     def _unknown(self, txn: TxnId, reason: str, voters: VoterSet) -> Outcome:
         told = f"{reason}; the other nodes will settle the transaction, or this one when it is back"

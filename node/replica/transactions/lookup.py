@@ -77,9 +77,9 @@ class Records:
         own = await self._own(txn)
         if own is not None and own.phases_ms and certain(own) and await shown(own):
             return own
-        answers = await asyncio.gather(
-            *(self._of_peer(peer, txn) for peer in sorted(self._peers.others - self._peers.silent))
-        )
+
+        live = sorted(self._peers.others - self._peers.silent)
+        answers = await asyncio.gather(*(self._of_peer(peer, txn) for peer in live))
         known = [record for record in (own, *answers) if record is not None]
         best = max(
             known,
@@ -90,6 +90,7 @@ class Records:
             return None
         if own is None or certain(own) or not certain(best):
             return best
+
         # This node's record has no outcome, so complete it from the peer's record.
         best = replace(
             best, phases_ms=best.phases_ms or own.phases_ms, votes=best.votes or own.votes
@@ -114,18 +115,14 @@ class Records:
         kept = running or await self._journal.transaction(txn)
         found = await self._journal.find(txn, retries=txn == first_try(txn))
         if found is None:
-            if (
-                kept is not None
-                and kept.outcome is OutcomeKind.ABORTED
-                and not kept.phases_ms
-                and is_forwarded(txn)
-            ):
+            if kept is None:
+                return None
+            if kept.outcome is OutcomeKind.ABORTED and not kept.phases_ms and is_forwarded(txn):
                 return replace(kept, **_ONE_ATTEMPT)
-            return (
-                kept
-                if running or kept is None or kept.outcome is not None
-                else replace(kept, **_FORGOTTEN)
-            )
+            if running or kept.outcome is not None:
+                return kept
+            return replace(kept, **_FORGOTTEN)
+
         told = from_history(txn, *found)
         if kept is None:
             return told

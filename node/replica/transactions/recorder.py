@@ -40,8 +40,7 @@ class _Running:
     times: BallotTimes | None = None
     """The times of the last ballot that included the transaction."""
     last_try: tuple[TxnId, int] | None = None
-    """The transaction ID used in the last ballot or delegation, and that attempt's ``Base``
-    version."""
+    """The transaction ID and ``Base`` version of the last ballot or delegation."""
     delegated: bool = False
     delegated_to_owner: bool = False
     """Whether the current attempt was delegated to the round's owner.
@@ -61,12 +60,9 @@ class Transactions:
         report: Report,
         on_end: Callable[[TransactionRecord], None] | None,
     ) -> None:
-        """``on_end`` is called with each transaction's record when the client receives its
-        answer."""
+        """``on_end`` is called with each transaction's record when its client is answered."""
         self._on_end = on_end
-        self.recent_commits: deque[tuple[TxnId, int, Mapping[str, float]]] = deque(
-            maxlen=ANSWERED_MAX
-        )
+        self.recent_commits = deque[tuple[TxnId, int, Mapping[str, float]]](maxlen=ANSWERED_MAX)
         """The ID, submission time and phase durations of the latest committed transactions, for the
         status page."""
         self.refused: deque[tuple[TxnId, RepoId]] = deque(maxlen=ANSWERED_MAX)
@@ -81,22 +77,19 @@ class Transactions:
     @property
     def clients_wait(self) -> bool:
         """Whether a client's write is under way, or was submitted within the last second."""
-        recent = (
-            bool(self.recent_commits) and self._clock.wall_ms() - self.recent_commits[-1][1] < 1000
-        )
-        return recent or any(
-            each.record.kind not in _MAINTENANCE for each in self._running.values()
-        )
+        if self.recent_commits:
+            _, submitted_at_ms, _ = self.recent_commits[-1]
+            if self._clock.wall_ms() - submitted_at_ms < 1000:
+                return True
+        return any(each.record.kind not in _MAINTENANCE for each in self._running.values())
 
     def running(self, txn: TxnId) -> TransactionRecord | None:
         """Return a running transaction's record.
         Ignore requests from other voters, whose clients may have an answer by now."""
         running = self._running.get(txn)
-        return (
-            replace(running.record, phases_ms=dict(running.watch.phases_ms))
-            if running and not running.from_peer
-            else None
-        )
+        if running is None or running.from_peer:
+            return None
+        return replace(running.record, phases_ms=dict(running.watch.phases_ms))
 
     # ------------------------------------------------------------ while it runs, in this order
 
@@ -115,9 +108,8 @@ class Transactions:
         if not from_peer:
             self._journal.keep_transaction(record)
         if len(self._running) < RUNNING_MAX:
-            self._running[request.txn] = _Running(
-                record, watch or Stopwatch("queue", self._clock.now()), from_peer=from_peer
-            )
+            watch = watch or Stopwatch("queue", self._clock.now())
+            self._running[request.txn] = _Running(record, watch, from_peer=from_peer)
 
     def delegated(self, txn: TxnId) -> None:
         """Record that a voter is taking over the transaction.
@@ -141,11 +133,9 @@ class Transactions:
         """Add the vote timings to an outcome, so that the voter that delegated the request can
         record them."""
         running = self._running.get(txn)
-        return (
-            replace(outcome, votes=with_times(outcome.votes, running.times.heard))
-            if running and running.times
-            else outcome
-        )
+        if running and running.times:
+            return replace(outcome, votes=with_times(outcome.votes, running.times.heard))
+        return outcome
 
     def proposed(self, op: AcceptOp) -> None:
         """Record that this node starts writing its own proposal.
@@ -162,11 +152,9 @@ class Transactions:
             running = self._running.get(first_try(request.txn))
             if running is not None:
                 running.watch.enter("prepare", now)
-                running.times, running.last_try, running.delegated_to_owner = (
-                    times,
-                    (request.txn, op.base.version),
-                    False,
-                )
+                running.times = times
+                running.last_try = (request.txn, op.base.version)
+                running.delegated_to_owner = False
                 times.watches.append(running.watch)
 
     def accepted(self, op: AcceptOp, disk_s: float, *, sent: bool) -> None:
@@ -180,7 +168,10 @@ class Transactions:
         recorded too, even after the transactions have ended. Return ``None`` if the reply is a
         duplicate, or if it answers a claim or an abort."""
         times = self._ballots.get((reply.repository, reply.ballot.round, reply.ballot.attempt))
-        if times is None or (report := times.record_reply(peer, reply, self._clock.now())) is None:
+        if times is None:
+            return None
+        report = times.record_reply(peer, reply, self._clock.now())
+        if report is None:
             return None
         self._report.heard(peer, reply, report.after_ms or 0.0)
         for record in times.incomplete:
@@ -200,8 +191,7 @@ class Transactions:
                 running = self._running.get(first_try(request.txn))
                 if running is not None:
                     if running.delegated_to_owner:
-                        # Add the "decide" phase to the record, although another node made the
-                        # decision.
+                        # Record the "decide" phase, although another node made the decision.
                         running.watch.enter("decide", self._clock.now())
                     running.watch.enter("answer", self._clock.now())
 
@@ -210,9 +200,9 @@ class Transactions:
         were aborted (C6). If nothing was sent, the version is ``None``. If the transaction is not
         running or was delegated (P15), return ``None``."""
         running = self._running.get(submitted)
-        return (
-            (running.last_try or (submitted, None)) if running and not running.delegated else None
-        )
+        if running is None or running.delegated:
+            return None
+        return running.last_try or (submitted, None)
 
     def end(self, submitted: TxnId, outcome: Outcome) -> TransactionRecord | None:
         """Finish a transaction's record with the outcome that the client receives. This happens
@@ -223,6 +213,7 @@ class Transactions:
             return None
         if running.from_peer:
             return running.record
+
         running.watch.enter("", self._clock.now())
         times = running.times
         record = self._end(
@@ -230,6 +221,7 @@ class Transactions:
         )
         if times and len(times.heard) < outcome.voters and _awaits_a_vote(record):
             times.incomplete.append(record)
+
         if record.kind in _MAINTENANCE or (running.delegated and outcome.votes):
             return record  # the transaction is not a client's write, or another node reports it
         self._report.ended(record.repository, outcome, running.watch.phases_ms)
@@ -247,12 +239,8 @@ class Transactions:
         """Record the final outcome of a transaction after its client was told ``unknown``."""
         record = await self._journal.transaction(submitted)
         if record is not None:
-            self._end(
-                record,
-                record.phases_ms,
-                {v.node: v for v in record.votes if v.after_ms is not None},
-                outcome,
-            )
+            heard = {vote.node: vote for vote in record.votes if vote.after_ms is not None}
+            self._end(record, record.phases_ms, heard, outcome)
 
     def _end(
         self,
@@ -261,10 +249,9 @@ class Transactions:
         heard: Mapping[NodeId, VoterReport],
         outcome: Outcome,
     ) -> TransactionRecord:
-        """Store the finished record, and return it with the transaction ID that is reported to the
-        client."""
+        """Store the finished record, and return it with the transaction ID that the client sees."""
         submitted = record.txn
-        was_unknown = record.outcome is OutcomeKind.UNKNOWN
+        settles = record.outcome is OutcomeKind.UNKNOWN and outcome.settled
         told = record = replace(
             record,
             outcome=outcome.kind,
@@ -277,10 +264,8 @@ class Transactions:
             reason_code=outcome.reason_code,
             ref_codes=outcome.ref_codes,
             phases_ms=phases_ms,
-            settled_at_ms=self._clock.wall_ms()
-            if was_unknown and outcome.settled
-            else record.settled_at_ms,
-            settled_by="its coordinator" if was_unknown and outcome.settled else record.settled_by,
+            settled_at_ms=self._clock.wall_ms() if settles else record.settled_at_ms,
+            settled_by="its coordinator" if settles else record.settled_by,
         )
         if outcome.txn != submitted:
             told = replace(record, txn=outcome.txn, retry_of=submitted)
@@ -306,15 +291,16 @@ class Transactions:
             if submitted in self._running:
                 continue
             first = await self._journal.transaction(submitted)
-            record = (
-                first if submitted == request.txn else await self._journal.transaction(request.txn)
-            )
+            record = first
+            if submitted != request.txn:
+                record = await self._journal.transaction(request.txn)
             if record is None and first is not None:
                 record = replace(first, txn=request.txn, retry_of=submitted, outcome=None)
             if record is None and kind is OutcomeKind.ABORTED:
                 record = _record(change.repository, change.kind, request)
             if record is None or certain(record):
                 continue
+
             told = self._settled(record, change, kind, by, entry)
             self._keep(told)
             if submitted != request.txn and first is not None and not certain(first):
@@ -340,11 +326,9 @@ class Transactions:
         entry: HistoryEntry | None,
     ) -> TransactionRecord:
         certificate = entry.certificate if entry else None
-        votes = (
-            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
-            if certificate
-            else record.votes
-        )
+        votes = record.votes
+        if certificate:
+            votes = tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
         return replace(
             record,
             outcome=kind,
@@ -385,22 +369,19 @@ def from_history(txn: TxnId, repository: RepoId, entry: HistoryEntry) -> Transac
         request for request in entry.change.requests if txn in (request.txn, first_try(request.txn))
     )
     certificate = entry.certificate
-    return TransactionRecord(
-        txn,
-        repository,
-        entry.change.kind.value,
-        request.node,
-        request.actor,
-        request.at_ms,
-        OutcomeKind.COMMITTED,
+    record = replace(
+        _record(repository, entry.change.kind, request),
+        txn=txn,
+        outcome=OutcomeKind.COMMITTED,
         position=entry.change.position,
-        ballot=str(certificate.ballot) if certificate else "",
-        quorum=certificate.quorum if certificate else 0,
-        votes=tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
-        if certificate
-        else (),
         settled_at_ms=entry.committed_at_ms,
-        settled_by=f"decided by {certificate.ballot.node} at ballot {certificate.ballot}"
-        if certificate
-        else "",
+    )
+    if not certificate:
+        return record
+    return replace(
+        record,
+        ballot=str(certificate.ballot),
+        quorum=certificate.quorum,
+        votes=tuple(VoterReport(vote.node, "yes") for vote in certificate.votes),
+        settled_by=f"decided by {certificate.ballot.node} at ballot {certificate.ballot}",
     )

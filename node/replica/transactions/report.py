@@ -41,11 +41,13 @@ class Report:
         self.delegations = 0
         self.votes: Counter[tuple[str, str]] = Counter()
         self.vote_seconds: defaultdict[str, Histogram] = defaultdict(Histogram)
-        self.repacks = self.collections = self.packs_replaced = self.bytes_saved = (
-            self.packs_deleted
-        ) = 0
-        """Totals since startup. They include changes that other nodes coordinated, except that
-        ``packs_deleted`` is local."""
+        # These four totals since startup include the changes that other nodes coordinated.
+        self.repacks = 0
+        self.collections = 0
+        self.packs_replaced = 0
+        self.bytes_saved = 0
+
+        self.packs_deleted = 0
         self.history_bytes_saved = 0
         self._packing: list[str] = []
         self._debug = debug
@@ -77,13 +79,11 @@ class Report:
 
     @contextmanager
     def packing(self, repository: str, *, collects: bool) -> Iterator[None]:
-        """Record that this node is building or checking a replacement pack, for the duration of the
-        context."""
-        work = (
-            f"{repository} is being swept"
-            if collects
-            else f"packs of {repository} are being repacked"
-        )
+        """Within the context, report that this node is building or checking a replacement pack."""
+        if collects:
+            work = f"{repository} is being swept"
+        else:
+            work = f"packs of {repository} are being repacked"
         self._packing.append(work)
         try:
             yield
@@ -93,25 +93,19 @@ class Report:
     @property
     def maintenance(self) -> str:
         """A one-line summary of maintenance for /health, or "" if there was none."""
+        parts = list(dict.fromkeys(self._packing))
         counts = (self.repacks, "repack"), (self.collections, "sweep")
-        done = " and ".join(
-            f"{count:,} {what}{'s' * (count > 1)}" for count, what in counts if count
-        )
-        old = (
-            "old packs are deleted after replaced_packs_keep_s (10 minutes): "
-            f"{self.packs_deleted:,} so far"
-        )
-        saved = f"saved {self.bytes_saved // 1000:,} kB; {old}"
-        packs = done and (
-            f"{done} replaced {self.packs_replaced:,} "
-            f"pack{'s' * (self.packs_replaced > 1)} and {saved}"
-        )
-        history = (
-            f"compressing old history saved {self.history_bytes_saved // 1000:,} kB"
-            if self.history_bytes_saved
-            else ""
-        )
-        return "; ".join(filter(None, (*dict.fromkeys(self._packing), packs, history)))
+        done = " and ".join(_counted(count, what) for count, what in counts if count)
+        if done:
+            packs = _counted(self.packs_replaced, "pack")
+            parts.append(f"{done} replaced {packs} and saved {self.bytes_saved // 1000:,} kB")
+            parts.append(
+                "old packs are deleted after replaced_packs_keep_s (10 minutes): "
+                f"{self.packs_deleted:,} so far"
+            )
+        if self.history_bytes_saved:
+            parts.append(f"compressing old history saved {self.history_bytes_saved // 1000:,} kB")
+        return "; ".join(parts)
 
     def heard(self, peer: str, reply: Vote | Refused, after_ms: float) -> None:
         """Count a peer's first reply to a prepare."""
@@ -133,3 +127,7 @@ class Report:
                     log.debug("voted", vote=word, **about)
                 elif self._throttle.admits():
                     log.info("voted", vote=word, **about)
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}s" if count > 1 else f"{count:,} {noun}"

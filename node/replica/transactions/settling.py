@@ -72,7 +72,8 @@ class Settling:
             VersionNotReached: a majority does not know the base version, so the client cannot have
                 received it from a node.
         """
-        if delegated := base >= DELEGATED:
+        delegated = base >= DELEGATED
+        if delegated:
             base -= DELEGATED
         config = self._env.config
         replica.readers += 1
@@ -80,9 +81,9 @@ class Settling:
             async with timeout_without_progress(
                 config.read_timeout_s, config.timing.limit_s, lambda: replica.progresses
             ):
-                return await (self._delegated_fate if delegated else self._fate)(
-                    replica, txn, base, may_settle
-                )
+                if delegated:
+                    return await self._delegated_fate(replica, txn, base, may_settle)
+                return await self._fate(replica, txn, base, may_settle)
         except VersionNotReached:
             raise
         except ReadUnavailable as error:
@@ -98,13 +99,15 @@ class Settling:
     async def _fate(self, replica: ReplicaHost, txn: TxnId, base: int, may_settle: bool) -> Fate:
         promised = max(replica.voter.record.promised, replica.coordinator.last_ballot)
         while replica.register.position.version <= base:
-            if (await self._reader.linearizable(replica, base)).position.version > base:
+            current = await self._reader.linearizable(replica, base)
+            if current.position.version > base:
                 break
             if not may_settle:
                 return Fate(
                     OutcomeKind.UNKNOWN,
                     f"version {base} is still the latest; ask with a token that may write",
                 )
+
             voters = replica.voters
             try:
                 answers = await self._majority.answers(voters, replica.status())
@@ -132,7 +135,9 @@ class Settling:
             return Fate(
                 OutcomeKind.UNKNOWN, "the push may still commit; ask with a token that may write"
             )
-        while (ended := replica.rounds_ended) is None or ended.in_round <= claimed:
+
+        ended = replica.rounds_ended
+        while ended is None or ended.in_round <= claimed:
             refuse_if_set_aside(replica)
             if not replica.votes:
                 raise ReadUnavailable(
@@ -140,8 +145,9 @@ class Settling:
                 )
             self._throttled(replica, replica.end_rounds)
             await asyncio.sleep(PAUSE_S)
-        # The index is read last, so that it includes all history found by the two journal queries
-        # below.
+            ended = replica.rounds_ended
+
+        # The index is read last, so that it includes all history that these two queries find.
         written = await self._journal.history(replica.repository, ended.version - 1, 1)
         skipped = await self._journal.skipped(replica.repository)
         committed = await self._from_index(replica, txn)

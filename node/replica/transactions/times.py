@@ -33,9 +33,8 @@ class Stopwatch:
 
     def enter(self, phase: str, now: float) -> None:
         """End the current phase, and begin ``phase``."""
-        self.phases_ms[self.phase] = round(
-            self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000, 3
-        )
+        total_ms = self.phases_ms.get(self.phase, 0.0) + (now - self.since) * 1000
+        self.phases_ms[self.phase] = round(total_ms, 3)
         self.phase = phase
         self.since = now
 
@@ -78,9 +77,16 @@ class BallotTimes:
             word = "refused"
             held_ms = None
             disk_ms = None
-        report = self.heard[peer] = VoterReport(
-            peer, word, reply.reason, after_ms, held_ms, disk_ms, not self.open
+        report = VoterReport(
+            node=peer,
+            vote=word,
+            reason=reply.reason,
+            after_ms=after_ms,
+            held_ms=held_ms,
+            disk_ms=disk_ms,
+            after_decision=not self.open,
         )
+        self.heard[peer] = report
         return report
 
     def close(self, phase: str, now: float) -> None:
@@ -101,10 +107,9 @@ def with_times(
         timed = heard.get(report.node)
         if timed is None:
             reports.append(report)
-        elif report.vote == "no answer" or (report.vote, report.reason) == (
-            timed.vote,
-            timed.reason,
-        ):
+            continue
+        agrees = report.vote == timed.vote and report.reason == timed.reason
+        if agrees or report.vote == "no answer":
             reports.append(timed)
         else:
             reports.append(replace(timed, vote=report.vote, reason=report.reason))

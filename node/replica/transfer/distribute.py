@@ -28,9 +28,11 @@ SYNCS = 3
 CHECKED_BYTES_PER_S = 25e6
 """How fast a peer with a slow disk checks and syncs a pack after downloading it.
 The stall timeout allows for this work."""
-REPACK_S, REPACK_BYTES_PER_S = 300.0, 1e5
+REPACK_S = 300.0
 """The extra time for checking a replacement pack (K2). The check runs at the lowest CPU priority,
 and a timeout would waste all its work."""
+REPACK_BYTES_PER_S = 1e5
+"""That time grows by one second for this many bytes."""
 
 
 @dataclass(slots=True, eq=False)
@@ -75,7 +77,14 @@ class Distributor:
         ``Stage`` explains the options. The ``copied`` callback is called with the number of bytes
         that each peer has copied."""
         message = Stage(
-            register.repository, packs, (self._config.me,), replaces, version, marked, parent, part
+            repository=register.repository,
+            packs=packs,
+            holders=(self._config.me,),
+            replaces=replaces,
+            version=version,
+            marked=marked,
+            parent=parent,
+            part=part,
         )
         voters = register.voters
         quorum = self._nodes.quorum(register.repository, register.voters)
@@ -89,6 +98,7 @@ class Distributor:
                 f"quorum not reachable ({own + len(peers)}/{quorum}): {', '.join(problems)}; "
                 "nothing was sent"
             )
+
         size = sum(pack.size_bytes for pack in packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
         skipped = set(suspected)
@@ -108,12 +118,15 @@ class Distributor:
         try:
             for done in asyncio.as_completed(list(tasks)):
                 problem = await done
-                staged += not problem
-                problems += [problem] if problem else []
+                if problem:
+                    problems.append(problem)
+                else:
+                    staged += 1
                 if staged >= len(tasks) or (staged >= needed and await self._stragglers(tasks)):
                     return ""
         finally:
             await cancel_all(tasks)
+
         if staged >= needed:
             return ""
         return Reason.NO_QUORUM.worded(
@@ -131,9 +144,9 @@ class Distributor:
         """How long the peer may need to sync a pack, which shows no progress.
         Its disk may be slow or stalled."""
         condition = self._peers.conditions.get(peer)
-        return (
-            min(SYNCS * condition.write_delay_s, self._config.timing.limit_s) if condition else 0.0
-        )
+        if not condition:
+            return 0.0
+        return min(SYNCS * condition.write_delay_s, self._config.timing.limit_s)
 
     async def _stage_on(self, peer: NodeId, message: Stage, copied: Callable[[int], None]) -> str:
         """Stage the packs on ``peer``, and return "" or an error.
@@ -141,12 +154,15 @@ class Distributor:
         packs = message.packs
         size = sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
-        patience_s = stall_s + (REPACK_S + size / REPACK_BYTES_PER_S if message.replaces else 0)
+        patience_s = stall_s
+        if message.replaces:
+            patience_s += REPACK_S + size / REPACK_BYTES_PER_S
         heard_at = self._clock.now()
         transfer = _Transfer(heard_at)
         keys = [(peer, pack.sha256) for pack in packs]
         for key in keys:
             self._transfers.setdefault(key, set()).add(transfer)
+
         asking = asyncio.create_task(
             self._peers.request(peer, message, timeout_s=max(TRANSFER_TIMEOUT_S, patience_s))
         )
@@ -155,11 +171,11 @@ class Distributor:
                 await asyncio.wait({asking}, timeout=0.5)
                 now = self._clock.now()
                 heard_at = max(heard_at, transfer.moved_at) if peer in self._peers.silent else now
-                if not asking.done() and (
-                    now - transfer.moved_at > patience_s + self._syncs_s(peer)
-                    or now - heard_at > stall_s
-                ):
-                    return f"{peer} staged nothing for {now - transfer.moved_at:.0f} s"
+                if asking.done():
+                    break
+                idle_s = now - transfer.moved_at
+                if idle_s > patience_s + self._syncs_s(peer) or now - heard_at > stall_s:
+                    return f"{peer} staged nothing for {idle_s:.0f} s"
             reply = asking.result()
         except TransportError as error:
             return f"{peer} {error}"

@@ -31,9 +31,10 @@ STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
-WRITE_BYTES, WRITE_PIECES, WRITE_S = 1024**2, 1024, 0.5
-"""Received bytes are written once this many bytes or chunks have accumulated, or after this many
-seconds."""
+# Received bytes are written as soon as one of these three limits is reached.
+WRITE_BYTES = 1024**2
+WRITE_PIECES = 1024
+WRITE_S = 0.5
 
 log = structlog.get_logger()
 
@@ -45,13 +46,13 @@ class FileCopies:
         self, config: Config, peers: Peers, store: FileStore, transfers: Transfers
     ) -> None:
         self.wanted: dict[LargeFile, None] = {}
-        """Listed files that may be missing on this node, in the order in which they were
-        requested."""
+        """Listed files that may be missing on this node, in the order of their requests."""
         self.lost: set[LargeFile] = set()
         """The files in ``wanted`` that could not be fetched from any node at the last attempt."""
-        self.came, self.activity = asyncio.Event(), asyncio.Event()
-        """Both events wake the reconciler. ``came`` is set when a file is wanted or arrives.
-        Any change sets ``activity``."""
+        self.came = asyncio.Event()
+        """Wakes the reconciler when a file is wanted or arrives."""
+        self.activity = asyncio.Event()
+        """Wakes the reconciler after any change."""
         self._config = config
         self._peers = peers
         self._store = store
@@ -70,13 +71,14 @@ class FileCopies:
     async def follow(self, holder: NodeId, message: StageFile) -> str:
         """Copy an upload as it arrives (L2). Return "" once it is durable, or an error.
         Cancellation does not stop the copy."""
-        if (task := self._following.get(message.upload)) is None:
+        task = self._following.get(message.upload)
+        if task is None:
             if message.upload not in self._keeping:
-                keeping = self._keeping[message.upload] = self._tasks.spawn(self._keep(message))
+                keeping = self._tasks.spawn(self._keep(message))
+                self._keeping[message.upload] = keeping
                 keeping.add_done_callback(lambda _: self._keeping.pop(message.upload))
-            task = self._following[message.upload] = self._tasks.spawn(
-                self._follow(holder, message)
-            )
+            task = self._tasks.spawn(self._follow(holder, message))
+            self._following[message.upload] = task
             task.add_done_callback(lambda _: self._following.pop(message.upload))
         return await asyncio.shield(task)
 
@@ -100,11 +102,10 @@ class FileCopies:
         lacking = await self._store.lacking(change.files, durably=True)
         if lacking:
             self._rely_on_uploads(change)
-            coming = [
-                self._fetch(file, holders)
-                for file in lacking
-                if file in self._fetches or len(self._fetches) < FETCHES_MAX
-            ]
+            coming = []
+            for file in lacking:
+                if file in self._fetches or len(self._fetches) < FETCHES_MAX:
+                    coming.append(self._fetch(file, holders))
             if coming:
                 await asyncio.wait(coming, timeout=VOTE_S)
             lacking = await self._store.lacking(change.files, durably=True)
@@ -124,11 +125,10 @@ class FileCopies:
         Uploads of other changes may be slow."""
         for request in change.requests:
             task = self._following.get(_upload_of(request))
-            if (
-                task is not None
-                and request.lfs
-                and (file := request.lfs.adds[0]) not in self._fetches
-            ):
+            if task is None or not request.lfs:
+                continue
+            file = request.lfs.adds[0]
+            if file not in self._fetches:
                 self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
@@ -137,8 +137,10 @@ class FileCopies:
         new = [file for file in files if file not in self.wanted]
         room = max(0, WANTED_MAX - len(self.wanted))
         self.wanted |= dict.fromkeys(new[:room])
-        if new:
-            (self.came if room else self.activity).set()
+        if new and room:
+            self.came.set()
+        elif new:
+            self.activity.set()
         return len(new[room:])
 
     # ------------------------------------------------------------ fetching
@@ -149,9 +151,10 @@ class FileCopies:
         return await asyncio.shield(self._fetch(file, first))
 
     def _fetch(self, file: LargeFile, first: tuple[NodeId, ...]) -> asyncio.Task[str]:
-        return self._fetches.get(file) or self._share(
-            file, self._tasks.spawn(self._from_any_peer(file, first=first))
-        )
+        if file in self._fetches:
+            return self._fetches[file]
+        task = self._tasks.spawn(self._from_any_peer(file, first=first))
+        return self._share(file, task)
 
     def _share(self, file: LargeFile, task: asyncio.Task[str]) -> asyncio.Task[str]:
         self._fetches[file] = task
@@ -167,9 +170,12 @@ class FileCopies:
     ) -> str:
         """Download a file. If a peer fails, resume from another peer.
         If a resumed download is corrupt, start over."""
-        first += incoming.holders if (incoming := self._transfers.bringing(file)) else ()
+        incoming = self._transfers.bringing(file)
+        if incoming:
+            first += incoming.holders
         others = sorted(self._holders, key=lambda node: node not in first)
         holders = list(dict.fromkeys(filter(None, (uploader, *others))))
+
         failures = dict[NodeId, str]()
         arriving: IncomingFile | None = None
         try:
@@ -184,7 +190,8 @@ class FileCopies:
                     failures[holder] = str(error)
                 except FileRefused as error:
                     failures[holder] = f"{holder}: {error}"
-                    holders += [holder] if question.offset else []
+                    if question.offset:
+                        holders.append(holder)
                     arriving.close()
                     arriving = None
                 else:
@@ -206,9 +213,11 @@ class FileCopies:
         """Download from one holder.
         Heartbeats detect a dead holder, because a stall may only mean that the client is slow."""
         stall_s = self._config.stage_stall_timeout_s
-        stall_s += self._config.body_timeout_s + stall_s if question.upload else 0
+        if question.upload:
+            stall_s += self._config.body_timeout_s + stall_s
         pieces = self._peers.download(holder, question, stall_s=stall_s)
-        if not question.upload and (incoming := self._transfers.bringing(question.file)):
+        incoming = None if question.upload else self._transfers.bringing(question.file)
+        if incoming:
             pieces = self._transfers.throttled(incoming, pieces)
         async with aclosing(pieces):
             larger = gathered(pieces)
@@ -221,10 +230,12 @@ class FileCopies:
         Raises ``NoAnswer`` if the holder stops answering heartbeats."""
         coming = asyncio.ensure_future(anext(pieces, b""))
         try:
-            while not (await asyncio.wait([coming], timeout=self._config.suspect_after_s))[0]:
+            while True:
+                done, _ = await asyncio.wait([coming], timeout=self._config.suspect_after_s)
+                if done:
+                    return coming.result()
                 if holder in self._peers.heartbeats.unanswering:
                     raise NoAnswer(f"{holder} stopped answering heartbeats")
-            return coming.result()
         finally:
             if not coming.done():
                 coming.cancel()
@@ -263,6 +274,7 @@ class FileCopies:
             except (FileRefused, StorageError):
                 if offset:  # the bytes already sent may include the damaged part
                     raise
+
         self.want([file])
         for holder in self._holders:
             pieces = self._peers.download(
@@ -286,8 +298,7 @@ def _upload_of(request: Request) -> str:
 
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Combine chunks into fewer, larger ones, because each chunk costs a call into a worker
-    thread."""
+    """Combine chunks into larger ones, because each chunk costs a call into a worker thread."""
     clock = asyncio.get_running_loop().time
     held = list[bytes]()
     size = 0

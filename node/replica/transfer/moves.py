@@ -38,8 +38,7 @@ class Transfers:
         """When each copy was last needed for a handover.
         A copy that was needed recently is not deleted."""
         self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
-        """Repositories whose skipped history could not be fetched from any node at the last
-        attempt."""
+        """Repositories whose skipped history no node could supply at the last attempt."""
         self.progress = Progress()
         self.followed_regions: frozenset[str] = frozenset()
         """The home regions of this node's read replicas."""
@@ -59,9 +58,10 @@ class Transfers:
         self.needed_at[repository] = self._clock.now()
 
     def bringing(self, file: LargeFile) -> Incoming | None:
-        return next(
-            (each for each in self.incoming.values() if file.sha256 in each.register().files), None
-        )
+        for incoming in self.incoming.values():
+            if file.sha256 in incoming.register().files:
+                return incoming
+        return None
 
     async def throttled(
         self, incoming: Incoming, chunks: AsyncGenerator[bytes, None]
@@ -73,10 +73,9 @@ class Transfers:
                 incoming.received_bytes += len(chunk)
                 self.received_bytes += len(chunk)
                 now = self._clock.now()
-                self._free_at = (
-                    max(now, self._free_at)
-                    + len(chunk) * (1 + self.clients_wait()) / self._bytes_per_s
-                )
+                slowdown = 2 if self.clients_wait() else 1
+                takes_s = len(chunk) * slowdown / self._bytes_per_s
+                self._free_at = max(now, self._free_at) + takes_s
                 if self._free_at - now >= PAUSE_S_MIN:
                     await asyncio.sleep(self._free_at - now)
                 yield chunk

@@ -81,10 +81,10 @@ class Packs:
         along = {pack.sha256: pack for pack in inline}
         try:
             for pack in packs:
-                if (
-                    pack.sha256 not in along
-                    and (kept := await self._storage.journal.inline_pack(pack)) is not None
-                ):
+                if pack.sha256 in along:
+                    continue
+                kept = await self._storage.journal.inline_pack(pack)
+                if kept is not None:
                     along[pack.sha256] = kept
             await self._storage.store.stage_inline(
                 [(pack, along[pack.sha256]) for pack in packs if pack.sha256 in along]
@@ -94,9 +94,8 @@ class Packs:
                 live = tuple(
                     peer for peer in self._voters() if peer not in self._cluster.peers.suspected
                 )
-                await self._download(
-                    others, tuple(dict.fromkeys((*holders, *live))), source or self._repository
-                )
+                candidates = tuple(dict.fromkeys((*holders, *live)))
+                await self._download(others, candidates, source or self._repository)
         except NodeError as error:
             return str(error) or type(error).__name__
         return ""
@@ -112,13 +111,18 @@ class Packs:
         known = {pack.sha256 for pack in inline}
         along = tuple(pack for pack in change.packs if pack.sha256 in known)
         missing = await self._storage.store.missing(change) if along != change.packs else ()
-        if missing and (parent := self._parent(change)):
+        parent = self._parent(change) if missing else ""
+        if parent:
             missing = await self.link(missing, RepoId(parent))
             missing = missing or await self._storage.store.missing(change)
+
         wanted = tuple(dict.fromkeys((*along, *missing)))
-        if wanted and (problem := await self.stage(wanted, holders, inline)):
+        if not wanted:
+            return ""
+        problem = await self.stage(wanted, holders, inline)
+        if problem:
             return problem
-        missing = await self._storage.store.missing(change) if wanted else ()
+        missing = await self._storage.store.missing(change)
         return f"{missing[0].name} was staged and is gone" if missing else ""
 
     def _parent(self, change: Change | Needs) -> str:
@@ -149,10 +153,10 @@ class Packs:
         """The packs of ``change`` that are in memory or in the journal."""
         packs = {pack.sha256: pack for pack in self._storage.store.inline(change.packs)}
         for pack in change.packs:
-            if (
-                pack.sha256 not in packs
-                and (kept := await self._storage.journal.inline_pack(pack)) is not None
-            ):
+            if pack.sha256 in packs:
+                continue
+            kept = await self._storage.journal.inline_pack(pack)
+            if kept is not None:
                 packs[pack.sha256] = kept
         return packs
 

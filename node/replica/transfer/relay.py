@@ -93,18 +93,15 @@ class Relays:
         obstacle = self.obstacle(register)
         if obstacle:
             raise NoQuorum(obstacle)
+
         repository = register.repository
         voters = register.voters
         me = self._config.me
         peers = [node for node in voters.others(me) if node not in self._cluster.peers.suspected]
         with closing(await self._store.files.begin(file)) as arriving:
-            relay = self._relays[upload] = _Relay(
-                file,
-                arriving,
-                peers,
-                me in voters.nodes,
-                self._cluster.nodes.quorum(repository, voters),
-            )
+            quorum = self._cluster.nodes.quorum(repository, voters)
+            relay = _Relay(file, arriving, peers, own=int(me in voters.nodes), quorum=quorum)
+            self._relays[upload] = relay
             relay.skipped.update(set(voters.others(me)).difference(peers))
             try:
                 for peer in relay.sent:
@@ -128,7 +125,7 @@ class Relays:
                 relay, lambda peer: relay.sent[peer] >= arriving.size_bytes - SYNC_BYTES
             )
         await arriving.finish()
-        await self._enough(relay, relay.staged.__contains__)
+        await self._enough(relay, lambda peer: peer in relay.staged)
         # Wait briefly for the remaining peers, so that they can vote too.
         with suppress(TimeoutError):
             async with asyncio.timeout(STRAGGLERS_S):
@@ -139,10 +136,13 @@ class Relays:
         Raises ``NoQuorum``."""
         stall_s = self._config.stage_stall_timeout_s + SYNC_BYTES / CHECKED_BYTES_PER_S
         needed = relay.quorum - relay.own
+
+        def is_decided() -> bool:
+            reached = sum(map(holds, relay.sent)) >= needed
+            return reached or len(relay.sent) < needed
+
         try:
-            await relay.until(
-                lambda: not sum(map(holds, relay.sent)) < needed <= len(relay.sent), stall_s
-            )
+            await relay.until(is_decided, stall_s)
         except TimeoutError:
             relay.problems += (
                 f"{peer} received nothing for {stall_s:.0f} s"
@@ -193,7 +193,10 @@ async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[byt
     If the upload fails, the stream ends early, and the peer notices the wrong size."""
     while at < relay.file.size_bytes:
         await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
-        if relay.broken or not (piece := await relay.arriving.read(at)):
+        if relay.broken:
+            return
+        piece = await relay.arriving.read(at)
+        if not piece:
             return
         yield piece
         at += len(piece)

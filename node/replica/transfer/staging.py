@@ -6,10 +6,7 @@ from collections.abc import Callable
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.objects import ObjectStore
-from node.protocol.events import (
-    Event,
-    ObjectsStaged,
-)
+from node.protocol.events import Event, ObjectsStaged
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Digest, NodeId
@@ -56,9 +53,8 @@ class Staging:
         problem = "staging was interrupted"
         try:
             async with lock:
-                problem = await self._packs.stage_change(
-                    change, holders, packs
-                ) or await self._files.for_vote(change, holders)
+                pack_problem = await self._packs.stage_change(change, holders, packs)
+                problem = pack_problem or await self._files.for_vote(change, holders)
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:
