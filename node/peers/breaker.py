@@ -5,9 +5,10 @@ Heartbeats (``heartbeats.py``) detect a peer that is down. They miss a peer that
 heartbeats, or that answers late but within the timeout. Every push would wait out its grace period
 for such a peer. So the breakers observe every request to a peer, including pings:
 
-    CLOSED ──failures in a row, or slow ones──▶ OPEN ──pause over, and a quick ping──▶ HALF_OPEN ──quick answers──▶ CLOSED
-                                                 ▲                                        │
-                                                 └──────a failure or a slow one, twice the pause┘
+    CLOSED     ──▶ OPEN       after failures in a row, or slow answers
+    OPEN       ──▶ HALF_OPEN  when the pause is over, and a ping is quick
+    HALF_OPEN  ──▶ CLOSED     after quick answers
+    HALF_OPEN  ──▶ OPEN       after a failure or a slow answer, with twice the pause
 
 OPEN means that the peer is not waited for, as if it were suspected (C8). This is only a hint: the
 quorum does not shrink, and no safety rule depends on it. Heartbeats continue, so recovery is always
@@ -121,10 +122,8 @@ class Breakers:
         self._on_change = on_change
 
     def __repr__(self) -> str:
-        return (
-            "<Breakers "
-            f"{', '.join(f'{node} {peer.circuit.value}' for node, peer in self._peers.items())}>"
-        )
+        circuits = ", ".join(f"{node} {peer.circuit.value}" for node, peer in self._peers.items())
+        return f"<Breakers {circuits}>"
 
     def set_peers(self, peers: Iterable[NodeId], *, needed: int) -> None:
         self._peers = {peer: self._peers.get(peer) or _PeerCircuit() for peer in peers}
@@ -141,10 +140,8 @@ class Breakers:
         if not self._unclosed:
             return frozenset()
         slow = self.late
-        failing = (
-            frozenset(node for node, peer in self._peers.items() if peer.circuit is Circuit.OPEN)
-            - slow
-        )
+        opened = (node for node, peer in self._peers.items() if peer.circuit is Circuit.OPEN)
+        failing = frozenset(opened) - slow
         return failing | slow if self._enough_without(failing | slow) else failing
 
     @property
@@ -172,8 +169,7 @@ class Breakers:
         )
 
     def reason(self, node: NodeId) -> str:
-        """Returns a readable reason why this node does not wait for ``node``, or an empty
-        string."""
+        """Returns why this node does not wait for ``node``, or an empty string."""
         peer = self._peers.get(node)
         return peer.reason if peer is not None and peer.circuit is Circuit.OPEN else ""
 
@@ -192,8 +188,10 @@ class Breakers:
             peer.circuit is Circuit.HALF_OPEN and peer.was_failing and peer.trials >= TRIALS_MAX
         )
         crowded = crowded and self._enough_without(frozenset(self._unclosed))
-        peer.refused += failing or crowded
-        return not (failing or crowded)
+        if failing or crowded:
+            peer.refused += 1
+            return False
+        return True
 
     # ------------------------------------------------------------ results of requests
 
@@ -220,20 +218,24 @@ class Breakers:
             peer.took_s = took_s
         if not ping:
             peer.spoke_at = now
+
         if took_s > SLOW_S and self._spared(node):
             if peer.circuit is Circuit.OPEN and peer.failures and now >= peer.open_until:
                 peer.failures = 0
                 peer.reason = f"it answers again, but slower than {SLOW_S:g} s"
             return  # ``slow`` has already counted this request
+
         peer.slow = 0
         if peer.circuit is Circuit.CLOSED:
             # A successful ping does not reset the failure count, because pings and votes take
             # different paths.
-            peer.failures = peer.failures if ping else 0
+            if not ping:
+                peer.failures = 0
         elif peer.circuit is Circuit.HALF_OPEN:
             # Pings do not count while a trial request is under way, because the peer might be
             # answering only pings.
-            peer.good += not (ping and peer.trials)
+            if not (ping and peer.trials):
+                peer.good += 1
             if peer.good >= GOOD_MAX:
                 self._close(node, peer)
         elif ping and now >= peer.open_until:
@@ -258,9 +260,8 @@ class Breakers:
         if peer is None or peer.spoke_at > began_at:
             return
         peer.failures += 1
-        if peer.circuit is Circuit.HALF_OPEN or (
-            peer.circuit is Circuit.CLOSED and peer.failures >= FAILURES_MAX
-        ):
+        too_many = peer.circuit is Circuit.CLOSED and peer.failures >= FAILURES_MAX
+        if too_many or peer.circuit is Circuit.HALF_OPEN:
             peer.failures = max(peer.failures, FAILURES_MAX)
             peer.was_failing = True
             self._open(
@@ -288,10 +289,8 @@ class Breakers:
         return self._enough_without(self.open | {node})
 
     def _enough_without(self, nodes: frozenset[NodeId]) -> bool:
-        return (
-            1 + len(self._peers.keys() - nodes - self._suspected() - self._declined_at.keys())
-            >= self._needed
-        )
+        usable = self._peers.keys() - nodes - self._suspected() - self._declined_at.keys()
+        return 1 + len(usable) >= self._needed
 
     # ------------------------------------------------------------ the states
 
@@ -303,9 +302,10 @@ class Breakers:
             self._on_change()
 
     def _open(self, node: NodeId, peer: _PeerCircuit, reason: str, now: float) -> None:
-        peer.pause_s = (
-            RETRY.after(peer.pause_s) if peer.circuit is Circuit.HALF_OPEN else RETRY.first_s
-        )
+        if peer.circuit is Circuit.HALF_OPEN:
+            peer.pause_s = RETRY.after(peer.pause_s)
+        else:
+            peer.pause_s = RETRY.first_s
         peer.circuit = Circuit.OPEN
         peer.reason = reason
         peer.open_until = now + peer.pause_s

@@ -102,11 +102,10 @@ class Catalog:
         recorded anywhere. If two nodes disagree for a while, the only effect is an extra or a
         missing copy."""
         nodes = self._nodes
-        if (
-            len(nodes.regions) == 1
-            or (listing := self.get(repository)) is None
-            or listing.state in _WITHOUT_READ_REPLICAS
-        ):
+        if len(nodes.regions) == 1:
+            return ()
+        listing = self.get(repository)
+        if listing is None or listing.state in _WITHOUT_READ_REPLICAS:
             return ()
         key = self.placement_id(repository)
         home = self.home_of(repository)
@@ -154,10 +153,17 @@ class Catalog:
     async def ids_at(self, offset: int, limit: int) -> tuple[list[RepoId], int]:
         """Like ``ids``, from an offset. Also returns the next offset.
         If ids were added meanwhile, a page may repeat ids."""
-        after, reached = (self._offsets[offset], offset) if offset in self._offsets else ("", 0)
-        while reached < offset and (skipped := self.ids(after, min(PAGE, offset - reached))):
+        after = ""
+        reached = 0
+        if offset in self._offsets:
+            after = self._offsets[offset]
+            reached = offset
+        while reached < offset:
+            skipped = self.ids(after, min(PAGE, offset - reached))
+            if not skipped:
+                break
             after = skipped[-1]
-            reached = reached + len(skipped)
+            reached += len(skipped)
             await asyncio.sleep(0)
         ids = self.ids(after, limit)
         if ids:
@@ -185,11 +191,10 @@ class Catalog:
         """Returns all keys indexed under ``text``.
         For example, finds the trashed repositories of one owner."""
         found = self.index.having(kind, text, "", PAGE)
-        while (
-            found
-            and len(found) % PAGE == 0
-            and (page := self.index.having(kind, text, found[-1], PAGE))
-        ):
+        while found and len(found) % PAGE == 0:
+            page = self.index.having(kind, text, found[-1], PAGE)
+            if not page:
+                break
             found += page
             await asyncio.sleep(0)
         return found
@@ -213,9 +218,10 @@ class Catalog:
     async def expiring(self, after_ms: int, until_ms: float) -> AsyncIterator[RepoId]:
         """Yields the repositories whose time in the trash ends in this period, oldest first."""
         after = f"{after_ms:020}"
-        while (page := self.index.page(Kind.EXPIRY, after, 1)) and int(
-            after := page[0][0]
-        ) <= until_ms:
+        while page := self.index.page(Kind.EXPIRY, after, 1):
+            after, _ = page[0]
+            if int(after) > until_ms:
+                return
             for repository in await self.having(Kind.EXPIRY, after):
                 yield repository
             await asyncio.sleep(0)
@@ -267,15 +273,16 @@ class Catalog:
                 )
             if self.lists.id_now(name) != repository:
                 raise _reassigned(asked)
+
         if not self.lists.is_live(repository):
             raise RepositoryAbsent(f"repository {asked} does not exist")
         # An outpost must stop accepting pushes before it can be erased (H11).
-        if repository != name.key and (
-            (outpost := self.lists.outpost(name.key)) is None or outpost.state != "active"
-        ):
-            raise ReadUnavailable(
-                f"the outpost of {asked} in this region is being removed; try again"
-            )
+        if repository != name.key:
+            outpost = self.lists.outpost(name.key)
+            if outpost is None or outpost.state != "active":
+                raise ReadUnavailable(
+                    f"the outpost of {asked} in this region is being removed; try again"
+                )
         # ``label`` may exceed the list's version if an operator has accepted a loss.
         return max(self.version, label)
 
@@ -297,23 +304,23 @@ class Catalog:
         if index is None:
             keys = [key for key in map(key_of, changed) if key]
             before = self.lists if self._own_index else Lists()
-            index = self._own_index = self._own_index or Index()
-            index.update(
-                changes_between(
-                    *({key: each.entries.get(key) for key in keys} for each in (before, lists))
-                )
-            )
+            index = self._own_index or Index()
+            self._own_index = index
+            old_entries = {key: before.entries.get(key) for key in keys}
+            new_entries = {key: lists.entries.get(key) for key in keys}
+            index.update(changes_between(old_entries, new_entries))
         else:
             self._own_index = None
+
         replaced = index is not self.index
         self.index = index
-        self.lists, self.version, self.enabled, self.complete, self.loaded = (
-            lists,
-            version,
-            lists.enabled,
-            lists.complete,
-            True,
-        )
+        enabled = lists.enabled
+        complete = lists.complete
+        self.lists = lists
+        self.version = version
+        self.enabled = enabled
+        self.complete = complete
+        self.loaded = True
         if changed or replaced:
             for subscriber in self._subscribers:
                 subscriber(changed)

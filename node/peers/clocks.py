@@ -141,13 +141,13 @@ class ClusterClock:
 
     @property
     def offsets_s(self) -> dict[NodeId, float | None]:
-        """How far each clock that counts is ahead of this node's clock, or ``None`` if the clock is
-        unknown."""
+        """How far each clock that counts is ahead of this node's, or ``None`` if it is unknown."""
         own_ms = self.own_ms() - self._boot_ms()
         offsets_s = dict[NodeId, float | None].fromkeys(sorted(self._peers))
         for peer in self._peers.intersection(self._readings):
             lowest_ms, highest_ms = self._readings[peer]
-            offsets_s[peer] = round((min(max(own_ms, lowest_ms), highest_ms) - own_ms) / 100) / 10
+            nearest_ms = min(max(own_ms, lowest_ms), highest_ms)
+            offsets_s[peer] = round((nearest_ms - own_ms) / 100) / 10
         return offsets_s
 
     # ------------------------------------------------------------ readings
@@ -155,11 +155,10 @@ class ClusterClock:
     def shared(self, level: int) -> tuple[int, int] | Unset:
         """Returns the value for ``Pong.time``.
         With up to three members, the two ends of a heartbeat are a majority."""
-        if (
-            not Feature.SHARED_TIME.allowed_at(level)
-            or self._needed <= 2
-            or not (now := self.bounds()).agreed
-        ):
+        if not Feature.SHARED_TIME.allowed_at(level) or self._needed <= 2:
+            return UNSET
+        now = self.bounds()
+        if not now.agreed:
             return UNSET
         return now.earliest_ms, now.latest_ms
 
@@ -197,9 +196,8 @@ class ClusterClock:
                 self._sorted = None
 
     def on_nodes_changed(self) -> None:
-        self._peers = frozenset(self._nodes.others).difference(
-            self._nodes.current.having("joining")
-        )
+        joining = self._nodes.current.having("joining")
+        self._peers = frozenset(self._nodes.others).difference(joining)
         self._needed = majority(len(self._peers) + 1)
         self._readings = {
             peer: reading for peer, reading in self._readings.items() if peer in self._nodes.others
@@ -208,9 +206,9 @@ class ClusterClock:
 
     def _sort(self, peers: Iterable[NodeId]) -> tuple[list[float], list[float]]:
         readings = [self._readings[peer] for peer in peers if peer in self._readings]
-        return sorted(each.lowest_ms for each in readings), sorted(
-            each.highest_ms for each in readings
-        )
+        lowest_ms = sorted(each.lowest_ms for each in readings)
+        highest_ms = sorted(each.highest_ms for each in readings)
+        return lowest_ms, highest_ms
 
     def _boot_ms(self) -> float:
         return 1000 * self._local.instant().boot_s

@@ -35,8 +35,7 @@ class SeenEpochs:
         self._unkept: set[NodeId] = set()
         self._reported: Incarnations = ()
         self._admitted: dict[NodeId, tuple[str, bool]] = {}
-        """The journal named in each peer's last heartbeat, and whether that journal belongs to this
-        cluster."""
+        """The journal in each peer's last heartbeat, and whether it belongs to this cluster."""
         self._reached: dict[NodeId, JournalEpoch] = {}
         """The epoch of the process that has answered the last heartbeat to each peer's URL."""
         self._numbers = count(1)
@@ -123,7 +122,7 @@ class SeenEpochs:
         """Merges in the epochs reported by another member."""
         for node, epoch in seen:
             known = self._seen.get(node)
-            newest = together(epoch, *(known,) if known else ())
+            newest = together(epoch, known) if known else together(epoch)
             if newest != known:
                 self._seen[node] = newest
                 self._unkept.add(node)

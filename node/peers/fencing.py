@@ -32,8 +32,7 @@ class Decider(Protocol):
 
 
 class Fenced(Protocol):
-    """A component that works on repositories in the background, and must stop while the node is
-    fenced."""
+    """A component whose background work on repositories must stop while the node is fenced."""
 
     async def leave(self, reason: str) -> None:
         """Stops all work on repositories, and returns when it has stopped."""
@@ -97,7 +96,8 @@ class Fence:
 
     async def restored(self, repository: RepoId) -> None:
         """Waits until this node may answer requests for the repository. Raises ``NotAMember``."""
-        if self._backlog is not None and (attempt := self._backlog.hasten(repository)):
+        attempt = None if self._backlog is None else self._backlog.hasten(repository)
+        if attempt:
             await asyncio.wait([attempt], timeout=RESTORE_WAIT_S)
         if self.unrestored(repository):
             raise NotAMember(UNRESTORED)

@@ -74,8 +74,7 @@ NEIGHBORS = 2
 """The number of neighbors in a large cluster."""
 
 ROUND_TRIPS = 8
-"""A peer's latency is the shortest of this many round trips, because load can only lengthen a round
-trip."""
+"""A peer's latency is the shortest of this many round trips, since load only lengthens them."""
 
 _NEVER = Instant(-math.inf, -math.inf)
 
@@ -174,8 +173,7 @@ class Heartbeats:
         self._idle: set[NodeId] = set()
         """The neighbors that are on the longer, idle heartbeat interval."""
         self._postponed: set[NodeId] = set()
-        """The neighbors whose next heartbeat is postponed, because they have sent one
-        themselves."""
+        """The neighbors whose next heartbeat is postponed, because they have sent one."""
         self._supervisor = supervisor
         self._journal = journal
         self._seen = seen
@@ -225,11 +223,10 @@ class Heartbeats:
     def neighbors(self) -> tuple[NodeId, ...]:
         """The peers that always get heartbeats.
         In a large cluster, these are the next responsive nodes in name order."""
-        return (
-            tuple(islice((node for node in self._ring if self._table[node].heard), NEIGHBORS))
-            if self.large
-            else self._ring
-        )
+        if not self.large:
+            return self._ring
+        responsive = (node for node in self._ring if self._table[node].heard)
+        return tuple(islice(responsive, NEIGHBORS))
 
     @property
     def suspected(self) -> frozenset[NodeId]:
@@ -312,11 +309,9 @@ class Heartbeats:
         if self.is_copy:
             record = replace(epochs.member_record, state=MemberState.REJOINING)
             return Ping(member_record=record, levels=self._journal.levels.current, copy=True)
-        record = (
-            replace(epochs.member_record, state=MemberState.REJOINING, reason=gone)
-            if gone
-            else epochs.member_record
-        )
+        record = epochs.member_record
+        if gone:
+            record = replace(record, state=MemberState.REJOINING, reason=gone)
         return Ping(
             epochs.epoch,
             self._seen.of(peer),
@@ -356,8 +351,7 @@ class Heartbeats:
         waiting.clear()
 
     def watch(self, node: NodeId) -> None:
-        """Keeps pinging ``node`` for a while, for example because this node has asked it for a
-        vote."""
+        """Keeps pinging ``node`` for a while, for example after asking it for a vote."""
         if (peer := self._table.get(node)) is not None:
             peer.watched_until = self._clock.now() + IDLE_BEATS * self._heartbeat_s
             if peer.resting:
@@ -375,11 +369,10 @@ class Heartbeats:
         """In a large cluster, pings ``node`` unless it was pinged within the last heartbeat
         interval. Call this repeatedly while waiting for the peer, to detect its failure as quickly
         as in a small cluster."""
-        if (
-            self.large
-            and (peer := self._table.get(node))
-            and self._clock.now() - peer.pinged_at >= self._interval_s
-        ):
+        if not self.large:
+            return
+        peer = self._table.get(node)
+        if peer and self._clock.now() - peer.pinged_at >= self._interval_s:
             self._limiter.expedite(node)
             self._hurry[node].set()
 
@@ -479,8 +472,9 @@ class Heartbeats:
                 return
             self._hurry[node].clear()
             self._idle.discard(node)
-            if await self._is_hurried(node, self._pause_s(node)) or await self._postpone(node):
-                # At most 20 pings a second, however often ``doubt`` is called.
+            pause_s = self._pause_s(node)
+            if await self._is_hurried(node, pause_s) or await self._postpone(node):
+                # This allows at most 20 pings a second, however often ``doubt`` is called.
                 await asyncio.sleep(0.05)
 
     async def _is_hurried(self, node: NodeId, pause_s: float) -> bool:
@@ -506,7 +500,8 @@ class Heartbeats:
             self._postponed.discard(node)
 
     async def _send_ping(self, node: NodeId) -> None:
-        async with nullcontext() if node in self.neighbors else self._limiter.slot(node):
+        slot = nullcontext() if node in self.neighbors else self._limiter.slot(node)
+        async with slot:
             try:
                 await self._ping_once(node)
             except _Suspended:
@@ -516,12 +511,15 @@ class Heartbeats:
     async def _ping_once(self, node: NodeId, *, again: bool = False) -> None:
         peer = self._table[node]
         began_at = self._clock.now()
-        peer.pinged_at, peer.asked_at, peer.resting = began_at, self._clock.instant(), False
+        peer.pinged_at = began_at
+        peer.asked_at = self._clock.instant()
+        peer.resting = False
         ping = self.ping(node)
-        self.sent = self.sent + 1
+        self.sent += 1
         peer.told = ping.levels, ping.nodes_version
         if ping.nodes_version:
             ping = structs.replace(ping, since=self._since(node), lost=self._lost() or UNSET)
+
         try:
             pong = await self._peers.request(node, ping, timeout_s=self._suspect_after_s)
         except TransportError as error:
@@ -533,6 +531,7 @@ class Heartbeats:
             return
         if not isinstance(pong, Pong) or node not in self._table:
             return
+
         if not peer.heard:
             for other in self._table.values():
                 # The peer is back, so a later report that it is lost must count as new.
@@ -540,6 +539,7 @@ class Heartbeats:
         peer.last_seen_at = self._clock.now()
         peer.answers = peer.heard = True
         peer.round_trips_s.append(peer.last_seen_at - began_at)
+
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             self._stop_querying(peer)
             self._suspect(peer, Reason.NO_MEMBER.worded(f"it is {pong.member_record.state.value}"))

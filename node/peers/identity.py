@@ -70,7 +70,8 @@ class ClusterIdentity:
         if not self._is_other(founders):
             self._conflicts.pop(peer, None)
             return True
-        if self.conflicts(now).get(peer) != (other := cluster_id(founders)):
+        other = cluster_id(founders)
+        if self.conflicts(now).get(peer) != other:
             log.error(
                 "peer belongs to another cluster",
                 peer=peer,

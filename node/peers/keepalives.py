@@ -43,7 +43,8 @@ class KeepaliveSender:
 
     async def _send(self, peer: NodeId) -> None:
         await asyncio.sleep(GATHER_S)
-        message = Keepalives(tuple(islice(self._waiting.pop(peer), KEEPALIVES_MAX)))
+        waiting = self._waiting.pop(peer)
+        message = Keepalives(tuple(islice(waiting, KEEPALIVES_MAX)))
         if self._in_flight[peer] < IN_FLIGHT_MAX:
             self._in_flight[peer] += 1
             try:

@@ -87,12 +87,11 @@ class Locator:
         found: dict[RepoId, Location] = {}
         asked: dict[RepoId, set[NodeId]] = {repository: set() for repository in repositories}
         while questions := self._next_round(asked, found):
-            answers = await asyncio.gather(
-                *(
-                    self._query(node, Locate(tuple(ids), fresh, sizes))
-                    for node, ids in questions.items()
-                )
-            )
+            queries = [
+                self._query(node, Locate(tuple(ids), fresh, sizes))
+                for node, ids in questions.items()
+            ]
+            answers = await asyncio.gather(*queries)
             for node, locations in zip(questions, answers, strict=True):
                 for location in locations:
                     repository = location.repository
@@ -123,7 +122,7 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        # Otherwise this node stores every repository, and peers may be too old for this query.
+        # Without lists, this node stores every repository, and peers may be too old for this query.
         if self._catalog.enabled:
             if voters := self.known.get(repository):
                 yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
@@ -135,10 +134,9 @@ class Locator:
         try:
             if node == self._config.me:
                 return (await self.answer(question)).found
-            limit_s = QUERY_TIMEOUT_S + (
-                self._config.timing.limit_s if question.fresh else self._config.read_timeout_s
-            )
             # A fresh answer may wait for slow voters.
+            read_s = self._config.timing.limit_s if question.fresh else self._config.read_timeout_s
+            limit_s = QUERY_TIMEOUT_S + read_s
             async with self._peers.while_alive(node, QUERY_TIMEOUT_S, limit_s):
                 answer = await self._peers.request(node, question, timeout_s=limit_s)
         except NodeError:

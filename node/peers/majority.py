@@ -99,7 +99,10 @@ class Majority:
         hedge_at = self._clock.now() + HEDGE_S
         behind = False
         try:
-            while (missing := voters.majority - len(answers)) > 0 and (waiting or left):
+            while waiting or left:
+                missing = voters.majority - len(answers)
+                if missing <= 0:
+                    break
                 if left and (missing > len(waiting) or self._clock.now() >= hedge_at):
                     count = len(left) if asked else missing
                     asking = {
@@ -109,9 +112,9 @@ class Majority:
                     left = left[count:]
                     asked |= asking
                     waiting |= asking.keys()
-                done, waiting = await self._first(
-                    waiting, hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4
-                )
+                due_at = hedge_at if left else self._clock.now() + ASK_TIMEOUT_S / 4
+                done, waiting = await self._first(waiting, due_at)
+
                 for task in done:
                     status = task.result()
                     if status is None:
@@ -126,6 +129,7 @@ class Majority:
                 answers = fresh(heard, self._peers.epochs.incarnations)
         finally:
             self._keep_receiving(waiting)
+
         if behind and len(answers) < voters.majority:
             raise VotersChanged
         return answers
@@ -141,15 +145,12 @@ class Majority:
         return found
 
     def has_answered(self, voters: VoterSet, since: float) -> bool:
-        """Whether enough voters for a majority have answered a query since that time, about any
-        repository."""
-        return (
-            sum(
-                node == self._me or self._answered_at.get(node, -math.inf) > since
-                for node in voters.nodes
-            )
-            >= voters.majority
+        """Whether a majority has answered a query since that time, about any repository."""
+        answered = sum(
+            node == self._me or self._answered_at.get(node, -math.inf) > since
+            for node in voters.nodes
         )
+        return answered >= voters.majority
 
     def _counts(self, voters: VoterSet, own: Status) -> bool:
         return not own.set_aside and self._me in voters.nodes
@@ -168,11 +169,8 @@ class Majority:
     def _too_few(self, voters: VoterSet, answered: Iterable[NodeId]) -> ReadUnavailable:
         silent = ", ".join(node for node in voters.others(self._me) if node not in answered)
         needed = f"{voters.majority} of {len(voters.nodes)}"
-        return ReadUnavailable(
-            Reason.NO_QUORUM.worded(
-                f"an up-to-date read needs {needed} voters; no answer from {silent}"
-            )
-        )
+        reason = f"an up-to-date read needs {needed} voters; no answer from {silent}"
+        return ReadUnavailable(Reason.NO_QUORUM.worded(reason))
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
         """Rotates the peers, so that no single peer answers all of this node's reads."""

@@ -95,6 +95,7 @@ class Nodes:
         With ``existing_cluster``, this value is only a guess until the node list arrives."""
         self.members = current.having("joining", "active", "draining", "gone")
         self.others = tuple(node for node in self.members if node != self._config.me)
+
         merged = {
             node: _merged(record, self._configured.get(node))
             for node, record in current.nodes.items()
@@ -105,11 +106,12 @@ class Nodes:
             if each.fits(current.nodes.get(node))
             and not each.url == merged[node].url == current.nodes[node].url
         }
-        self.other_urls = {
+        overridden = {
             node: each.url
             for node, each in self._configured.items()
             if node in self.others and each.url != merged[node].url
-        } | {node: merged[node].url for node in self.provisional}
+        }
+        self.other_urls = overridden | {node: merged[node].url for node in self.provisional}
         """For each peer that has one, the address that is overridden: by the list, or by a
         provisional address."""
         moved = {
@@ -122,13 +124,13 @@ class Nodes:
             node: record.public_keys for node, record in self.records.items() if record.public_keys
         }
         self.retired_keys = {node: record.retired_keys for node, record in self.records.items()}
+
         self.home = current.home
         self.region = current.region_of(self._config.me)
         self._candidates: dict[str, list[Candidate]] = {self.home: []}
         for node in current.having("active"):
-            self._candidates.setdefault(self.region_of(node), []).append(
-                Candidate(node, merged[node].zone, merged[node].weight)
-            )
+            candidate = Candidate(node, merged[node].zone, merged[node].weight)
+            self._candidates.setdefault(self.region_of(node), []).append(candidate)
         self.regions = tuple(self._candidates)
         """The regions with an active node, the home region first."""
         self.copies = self._copies(self.home)
@@ -162,8 +164,7 @@ class Nodes:
 
     @property
     def joined(self) -> bool:
-        """Whether this node belongs to an existing cluster, and therefore must never found a new
-        one."""
+        """Whether this node belongs to an existing cluster, and so must never found a new one."""
         return self._config.existing_cluster or self.current.grown
 
     def state(self, node: NodeId) -> NodeRecordState | None:
@@ -174,11 +175,10 @@ class Nodes:
         """Returns the target voters for this placement id, best first. If the region has no active
         node, the voters are chosen from the home region."""
         region = region if region in self._candidates else self.home
-        return place(
-            key,
-            self._candidates[region],
-            max(self._copies(region), ACCESS_VOTERS * (key == ACCESS_REPOSITORY.key)),
-        )
+        copies = self._copies(region)
+        if key == ACCESS_REPOSITORY.key:
+            copies = max(copies, ACCESS_VOTERS)
+        return place(key, self._candidates[region], copies)
 
     def place_read_replicas(self, key: str, region: str) -> tuple[NodeId, ...]:
         """The nodes of that region that should keep a non-voting copy."""
@@ -193,9 +193,9 @@ class Nodes:
 
     def first_list(self, replicas: int | None = None) -> NodeList:
         """Returns the list to write when ``gitquorum/access`` has none."""
-        return (
-            self.current if self.from_list else replace(self.current, version=1, replicas=replicas)
-        )
+        if self.from_list:
+            return self.current
+        return replace(self.current, version=1, replicas=replicas)
 
     # ------------------------------------------------------------ changes
 
@@ -230,9 +230,8 @@ class Nodes:
         """Sends to a member at ``url`` from now on, without a majority.
         The caller must have checked that it answers there."""
         listed = self.current.nodes[node]
-        self.provisional[node] = ProvisionalAddress(
-            url, listed.url, _merged(listed, self._configured.get(node)).url, actor
-        )
+        replaces = _merged(listed, self._configured.get(node)).url
+        self.provisional[node] = ProvisionalAddress(url, listed.url, replaces, actor)
         self._set(self.current)
         log.info("peer address changed", peer=node, url=url)
         self._notify()
@@ -251,11 +250,9 @@ class Nodes:
         return self.encoded if self._peer_versions.get(peer, 0) < self.version else b""
 
     async def observe(self, peer: NodeId, heartbeat: Ping | Pong) -> None:
-        # If a peer does not know this node, send it the node list regardless of the peer's own list
-        # version.
-        self._peer_versions[peer] = (
-            heartbeat.nodes_version if self._config.me in heartbeat.members else 0
-        )
+        # A peer that does not know this node is sent the node list, whichever version it has.
+        knows_me = self._config.me in heartbeat.members
+        self._peer_versions[peer] = heartbeat.nodes_version if knows_me else 0
         if heartbeat.nodes:
             try:
                 await self.adopt(decode_nodes(heartbeat.nodes))
@@ -266,15 +263,13 @@ class Nodes:
 def _merged(listed: NodeRecord, configured: NodeRecord | None) -> NodeRecord:
     if configured is None:
         return listed
-    outdated = listed.state == "removed" or not set(listed.retired_keys).isdisjoint(
-        configured.public_keys
-    )
+    has_retired_key = not set(listed.retired_keys).isdisjoint(configured.public_keys)
+    outdated = listed.state == "removed" or has_retired_key
+    keys = listed.public_keys if outdated else configured.public_keys
     retired = tuple(dict.fromkeys((*listed.retired_keys, *configured.retired_keys)))
     return replace(
         listed,
         url=listed.address(configured.url),
-        public_keys=tuple(
-            key for key in (listed if outdated else configured).public_keys if key not in retired
-        ),
+        public_keys=tuple(key for key in keys if key not in retired),
         retired_keys=retired,
     )

@@ -180,7 +180,8 @@ class Outbox:
 
     def reply(self, to: NodeId, number: str, message: TransportReply) -> None:
         """Sends a reply. Any promise or vote in the reply must already be durable (M1)."""
-        if self._owed.pop((to, number), None) is not None:
+        arrived_at = self._owed.pop((to, number), None)
+        if arrived_at is not None:
             self._put(self._replies, to, TaggedMessage(number, message))
         if not self._owed:
             self._settled.set()
@@ -210,8 +211,7 @@ class Outbox:
     # ------------------------------------------------------------ receiving
 
     def deliver(self, sender: NodeId, messages: Sequence[TaggedMessage]) -> None:
-        """Delivers each message separately, so that one broken replica does not block the others
-        (M3)."""
+        """Delivers each message separately, so that a broken replica blocks no others (M3)."""
         for tagged in messages:
             try:
                 self._deliver(sender, tagged)
@@ -244,8 +244,7 @@ class Outbox:
             raise
 
     def _on_reply(self, sender: NodeId, number: str, message: TransportReply) -> None:
-        """Accepts a reply only if its request is still pending, and the peer and repository match
-        (M6)."""
+        """Accepts a reply only if its request is pending, and peer and repository match (M6)."""
         request = self._waiting.get(number)
         if request is None:
             self.counters["late"] += 1
@@ -259,13 +258,14 @@ class Outbox:
                 kind=type(message).__name__,
             )
             return
+
         del self._waiting[number]
         if not request.failed:
             self._breakers.ended(sender)
-        # Never slow: a voter may be waiting for data or a turn (C7).
+        # A reply never counts as slow, because a voter may be waiting for data or a turn (C7).
         self._breakers.answered(sender, 0.0, self._clock.now())
         if _declines(message):
-            # First, so that the coordinator still waits for a slow peer.
+            # This comes first, so that the coordinator still waits for a slow peer.
             self._breakers.declined(sender, self._clock.now())
         if self._handler is not None:
             self._handler.on_reply(sender, message)
@@ -299,10 +299,11 @@ class Outbox:
 
     def _check_overdue(self, due_at: float) -> None:
         """Pings peers whose replies are late, and abandons requests that have timed out."""
-        self._timer, now = None, self._clock.now()
+        now = self._clock.now()
+        self._timer = None
         for number, request in list(self._waiting.items()):
-            # This process was not running, so the reply may be waiting to be read.
             if now - due_at > OVERDUE_S:
+                # This process was not running, so the reply may be waiting to be read.
                 request.deadline_at += now - max(due_at, request.sent_at)
             if now >= request.deadline_at:
                 del self._waiting[number]

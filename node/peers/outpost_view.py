@@ -52,11 +52,9 @@ class OutpostView:
         found = self.own.get(outpost) or next(heard, None)
         if found:
             return None if found.reason is Reason.VOTERS_UNREACHABLE else found
-        return (
-            None
-            if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost))
-            else OutpostReport(outpost)
-        )
+        if {self._config.me, *live}.isdisjoint(self._catalog.wanted(outpost)):
+            return None
+        return OutpostReport(outpost)
 
     def check_cut_off(self) -> frozenset[NodeId]:
         """Records and returns the peers that are cut off.
@@ -72,14 +70,16 @@ class OutpostView:
         """Whether clients should use the outpost. In ``cut-off`` mode, they use it while the home
         repository's majority is unreachable, and afterwards until the pushes from that period have
         reached the home repository."""
-        if outpost.state != "active" or outpost.writes == "always":
-            return outpost.state == "active"
+        if outpost.state != "active":
+            return False
+        if outpost.writes == "always":
+            return True
         voters = self._catalog.wanted(home)
         majority = len(voters) // 2 + 1
-        if len(set(voters) - self.check_cut_off()) < majority:
+        cut_off = self.check_cut_off()
+        if len(set(voters) - cut_off) < majority:
             return True
-        back_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)[
-            majority - 1
-        ]
+        away_at_ms = sorted(self._away_at_ms.get(node, self._first_ms) for node in voters)
+        back_ms = away_at_ms[majority - 1]
         report = self.report(outpost.id)
         return report is not None and report.unsent > 0 and report.oldest_ms <= back_ms + SLACK_MS

@@ -166,7 +166,8 @@ class GatedPeers:
         self, to: NodeId, message: AnyDownload, *, stall_s: float
     ) -> AsyncIterator[bytes]:
         await self._within(stall_s, to)
-        async with aclosing(self._inner.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
+        chunks = self._inner.download(to, message, stall_s=stall_s)
+        async with aclosing(chunks):  # type: ignore[type-var]
             async for chunk in chunks:
                 await self._within(stall_s, to)
                 yield chunk

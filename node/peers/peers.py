@@ -139,7 +139,15 @@ class Peers:
         router.far = self._far()
         self.clock = clock = ClusterClock(local_clock, nodes, self)
         self.heartbeats = Heartbeats(
-            config, nodes, self, clock, journal, epochs, supervisor, self._changed, self._on_pong
+            config=config,
+            nodes=nodes,
+            peers=self,
+            clock=clock,
+            journal=journal,
+            seen=epochs,
+            supervisor=supervisor,
+            on_change=self._changed,
+            on_pong=self._on_pong,
         )
         self._breakers = Breakers(
             self.others,
@@ -186,20 +194,17 @@ class Peers:
     def troubled(self) -> frozenset[NodeId]:
         """The peers to ping until they recover.
         A peer that lost the broker counts only if this node is connected."""
-        return self._breakers.troubled | (
-            self.router.without_broker if self.transport.up else frozenset()
-        )
+        if self.transport.up:
+            return self._breakers.troubled | self.router.without_broker
+        return self._breakers.troubled
 
     def _needed(self) -> int:
         """How many nodes must be up to guarantee a write quorum for every repository, regardless of
         which nodes are down."""
         rule = self._config.quorum
         copies = self.nodes.copies
-        return (
-            len(self.nodes.members)
-            - copies
-            + (int(rule) if rule.isdecimal() else quorum(copies, rule))
-        )
+        votes = int(rule) if rule.isdecimal() else quorum(copies, rule)
+        return len(self.nodes.members) - copies + votes
 
     # ------------------------------------------------------------ which to wait for
 
@@ -224,7 +229,7 @@ class Peers:
     def late(self) -> frozenset[NodeId]:
         """The ``silent`` peers that do answer, but slowly.
         They are queried as a last resort if no other peer answers."""
-        return self._breakers.open & self._breakers.late - self.heartbeats.unanswering
+        return self._breakers.open & (self._breakers.late - self.heartbeats.unanswering)
 
     @property
     def conditions(self) -> dict[NodeId, Condition]:
@@ -240,9 +245,10 @@ class Peers:
     def without_home_s(self) -> float:
         """How long this node has had no contact with a majority of the home region."""
         members = self.nodes.members_of(self.nodes.home)
-        return self.heartbeats.unheard_s(
-            len(members) // 2 + (self._config.me not in members), members
-        )
+        peers_needed = len(members) // 2
+        if self._config.me not in members:
+            peers_needed += 1
+        return self.heartbeats.unheard_s(peers_needed, members)
 
     def doubt(self, node: NodeId) -> None:
         """Pings ``node`` now, for example because a request to it failed."""
@@ -255,12 +261,12 @@ class Peers:
     def states(self) -> tuple[PeerState, ...]:
         """Returns the peers' states for /health.
         A peer with an open circuit is suspected even if it answers heartbeats."""
-        return tuple(
-            replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
-            if peer.node in self._breakers.open and peer.state == "alive"
-            else peer
-            for peer in self.heartbeats.states()
-        )
+        return tuple(map(self._with_circuit, self.heartbeats.states()))
+
+    def _with_circuit(self, peer: PeerState) -> PeerState:
+        if peer.node in self._breakers.open and peer.state == "alive":
+            return replace(peer, state="suspected", reason=self._breakers.reason(peer.node))
+        return peer
 
     def missing_quorum(self, voters: Collection[NodeId], quorum: int) -> str:
         """Returns the refusal of a write for which too many of these voters are suspected, or an
@@ -312,8 +318,9 @@ class Peers:
             # This node needs fresh reports to decide when its clients stop using an outpost.
             self.heartbeats.watch(peer)
         self.pongs[peer] = pong
-        for moved in self.pod_addresses.on_pong(pong, self.heartbeats.heard) if pong.pods else ():
-            self.doubt(moved)
+        if pong.pods:
+            for moved in self.pod_addresses.on_pong(pong, self.heartbeats.heard):
+                self.doubt(moved)
         for answered in self._on_pongs:
             answered(peer, pong)
 
@@ -401,6 +408,7 @@ class Peers:
             message = self.pod_addresses.added_to(message)
         else:
             self._budget.earn()
+
         asked_at = self.clock.instant() if ping else None
         with self._watched(to, quick=isinstance(message, QUICK), ping=ping):
             if isinstance(message, Query):
@@ -409,6 +417,7 @@ class Peers:
                     reply = await self._direct.request(to, message, timeout_s=limit_s)
             else:
                 reply = await self._direct.request(to, message, timeout_s=timeout_s)
+
         if isinstance(reply, Pong) and asked_at:
             refusal = await self.observe(to, reply)
             self.epochs.set_reached(to, None if refusal else reply.epoch)
@@ -432,9 +441,8 @@ class Peers:
             # An idle or a large cluster would ping the peer too seldom.
             self.heartbeats.mark_active()
             self.heartbeats.watch(peer)
-            return now - began_at < silence_s * 0.9 or self.heartbeats.answered_since(
-                peer, now - silence_s * 0.9
-            )
+            recent_s = silence_s * 0.9
+            return now - began_at < recent_s or self.heartbeats.answered_since(peer, now - recent_s)
 
         try:
             async with timeout_without_progress(silence_s / 4, limit_s, is_alive):
@@ -464,12 +472,11 @@ class Peers:
         """A new process is usually the peer's successor, so the URL is asked again. It is also
         asked before an outdated process is told to rejoin."""
         seen = self.epochs.of(peer)
-        outdated = newest(self.epochs.incarnations, peer) > epoch.incarnation or bool(
-            seen and epoch.answers_behind(seen)
-        )
+        superseded = newest(self.epochs.incarnations, peer) > epoch.incarnation
+        outdated = superseded or bool(seen and epoch.answers_behind(seen))
         if peer in self.others and (outdated or self.epochs.is_elsewhere(peer, epoch)):
             ping = self.heartbeats.ping(peer)
-            # Without an epoch, it is not checked in turn.
+            # The probe has no epoch, so that the peer does not check it in turn.
             probe = Ping(member_record=ping.member_record, levels=ping.levels)
             with suppress(TransportError):
                 await self.request(peer, probe, timeout_s=COPY_CHECK_S)
@@ -489,9 +496,10 @@ class Peers:
             return ""
         founders = heartbeat.member_record.founders
         if heartbeat.epoch is None:
-            return (
-                "it belongs to another cluster" if foreign(self.identity.founders, founders) else ""
-            )
+            if foreign(self.identity.founders, founders):
+                return "it belongs to another cluster"
+            return ""
+
         try:
             same = await self.identity.compare(peer, founders, self.clock.now())
         except StorageError as error:
@@ -526,7 +534,8 @@ class Peers:
         self._check(to)
         self._budget.earn()
         self.heartbeats.watch(to)
-        async with aclosing(self._direct.download(to, message, stall_s=stall_s)) as chunks:  # type: ignore[type-var]
+        chunks = self._direct.download(to, message, stall_s=stall_s)
+        async with aclosing(chunks):  # type: ignore[type-var]
             async for chunk in chunks:
                 yield chunk
 
@@ -536,28 +545,23 @@ class Peers:
 
     def _check(self, to: NodeId) -> None:
         if not self._breakers.admits(to):
-            raise PeerUnreachable(
-                f"{to} is skipped for now: "
-                f"{self._breakers.reason(to) or 'its circuit breaker is half-open'}"
-            )
+            reason = self._breakers.reason(to) or "its circuit breaker is half-open"
+            raise PeerUnreachable(f"{to} is skipped for now: {reason}")
 
     @contextmanager
     def _watched(self, to: NodeId, *, quick: bool, ping: bool) -> Iterator[None]:
         """Reports the duration and result of one query to the circuit breakers."""
         breakers = self._breakers
         began_at = self.clock.now()
-        slow = (
-            repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now()))
-            if quick
-            else None
-        )
-        overdue = (
-            repeating(DOUBT_S, lambda: self.heartbeats.check(to))
-            if self.heartbeats.large and not ping
-            else None
-        )
+        stop_timing = None
+        if quick:
+            stop_timing = repeating(SLOW_S, lambda: breakers.slow(to, began_at, self.clock.now()))
+        stop_pinging = None
+        if self.heartbeats.large and not ping:
+            stop_pinging = repeating(DOUBT_S, lambda: self.heartbeats.check(to))
         if not ping:
             breakers.began(to)
+
         try:
             yield
         except TransportError as error:
@@ -575,10 +579,10 @@ class Peers:
         finally:
             if not ping:
                 breakers.ended(to)
-            if slow is not None:
-                slow()
-            if overdue is not None:
-                overdue()
+            if stop_timing is not None:
+                stop_timing()
+            if stop_pinging is not None:
+                stop_pinging()
 
 
 def repeating(every_s: float, do: Callable[[], None]) -> Callable[[], None]:

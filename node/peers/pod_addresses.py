@@ -58,14 +58,13 @@ class PodAddresses:
         self._hints: dict[NodeId, _Hint] = {}
 
     def announce(self, addresses: tuple[str, ...]) -> None:
-        self._own, self._given_until = addresses, self._clock.now() + GIVEN_S
+        self._own = addresses
+        self._given_until = self._clock.now() + GIVEN_S
 
     def added_to(self, ping: Ping) -> Ping:
-        return (
-            structs.replace(ping, pod=self._own)
-            if self._own and self._clock.now() < self._given_until
-            else ping
-        )
+        if self._own and self._clock.now() < self._given_until:
+            return structs.replace(ping, pod=self._own)
+        return ping
 
     def on_ping(self, sender: NodeId, ping: Ping) -> bool:
         """Call it only for a heartbeat that is neither from another cluster nor from a copy.
@@ -75,11 +74,13 @@ class PodAddresses:
     def on_pong(self, pong: Pong, heard: Container[NodeId]) -> list[NodeId]:
         """Takes the hints for the peers that this node does not hear.
         Returns the peers to ping again."""
-        return [
-            node
-            for node, each in pong.pods or ()
-            if node not in heard and self._set(node, each, direct=False)
-        ]
+        moved = []
+        for node, addresses in pong.pods or ():
+            if node not in heard:
+                changed = self._set(node, addresses, direct=False)
+                if changed:
+                    moved.append(node)
+        return moved
 
     def on_failure(self, node: NodeId) -> None:
         hint = self._hints.get(node)

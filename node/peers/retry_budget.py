@@ -38,9 +38,8 @@ class RetryBudget:
     def try_spend(self) -> bool:
         """Takes a token if one is available, and returns whether a retry may be made now."""
         now = self._clock.now()
-        self._tokens = min(
-            TOKENS_MAX, self._tokens + (now - (self._filled_at or now)) * FLOOR_PER_S
-        )
+        passed_s = now - (self._filled_at or now)
+        self._tokens = min(TOKENS_MAX, self._tokens + passed_s * FLOOR_PER_S)
         self._filled_at = now
         if self._tokens < 1.0:
             self.refused += 1

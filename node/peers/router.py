@@ -38,8 +38,9 @@ TRACKED_MAX = 4096
 """The router tracks the path of this many unanswered requests per peer.
 Replies to older requests take the default path."""
 
-_BROKER, _HTTP = 1, 2
-"""Bit flags for the two paths that a message can take."""
+# These bit flags stand for the two paths that a message can take.
+_BROKER = 1
+_HTTP = 2
 
 
 @dataclass(slots=True)
@@ -170,7 +171,8 @@ class Router:
                 by_broker.append(tagged)
             if paths & _HTTP:
                 by_http.append(tagged)
-        if by_broker and not self._try_broker(to, by_broker) and route.accepts_http:
+        unsent = by_broker and not self._try_broker(to, by_broker)
+        if unsent and route.accepts_http:
             self._post_http(to, messages)
         elif by_http:
             self._post_http(to, by_http)

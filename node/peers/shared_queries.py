@@ -55,9 +55,8 @@ class SharedQueries:
         if query in answers:
             return answers[query]
         if query not in group.again:
-            group.again[query] = self._spawn(
-                self._query_alone(query, max(0.0, ends_at - loop.time()))
-            )
+            left_s = max(0.0, ends_at - loop.time())
+            group.again[query] = self._spawn(self._query_alone(query, left_s))
         return await _result(group.again[query])
 
     async def close(self) -> None:
