@@ -63,7 +63,8 @@ class AddressFinder:
                     await self._record()
                 told = ""
             except (NodeError, NodeChangeRefused, RecordRefused) as error:
-                if told != (told := str(error)):
+                if str(error) != told:
+                    told = str(error)
                     log.warning("list of nodes not updated", reason=told)
 
     async def _search(self) -> None:
@@ -81,11 +82,9 @@ class AddressFinder:
         both."""
         record = self._nodes.records[node]
         url = self._nodes.other_urls.get(node)
-        if (
-            url is None
-            or not await self._answers(node, replace(record, url=url))
-            or await self._answers(node, record)
-        ):
+        if url is None or not await self._answers(node, replace(record, url=url)):
+            return
+        if await self._answers(node, record):
             return
         if self._nodes.records[node] == record:
             self._nodes.use_address(node, url, SYSTEM)
@@ -104,11 +103,9 @@ class AddressFinder:
 
     async def _record(self) -> None:
         def edit(node: NodeId, address: ProvisionalAddress, nodes: NodeList) -> NodeList:
-            return (
-                node_edits.move(nodes, node, address.url, address.replaces)
-                if address.fits(nodes.nodes.get(node))
-                else nodes
-            )
+            if not address.fits(nodes.nodes.get(node)):
+                return nodes
+            return node_edits.move(nodes, node, address.url, address.replaces)
 
         await self._keeper.refresh()
         for node, address in tuple(self._nodes.provisional.items()):
@@ -117,8 +114,7 @@ class AddressFinder:
 
 
 def is_foreign(cluster: ClusterView, pong: Pong) -> bool:
-    """Whether the answer to a probe comes from another cluster that has the same names and keys
-    (I1)."""
-    return pong.member_record is not None and foreign(
-        cluster.peers.identity.founders, pong.member_record.founders
-    )
+    """Whether a probe's answer comes from another cluster with the same names and keys (I1)."""
+    if pong.member_record is None:
+        return False
+    return foreign(cluster.peers.identity.founders, pong.member_record.founders)

@@ -79,8 +79,7 @@ class View:
 
 
 class Membership:
-    """Tracks one node's membership, and decides whether the node is fenced
-    (``peers/fencing.py``)."""
+    """Tracks one node's membership, and decides whether it is fenced (``peers/fencing.py``)."""
 
     def __init__(
         self,
@@ -171,11 +170,10 @@ class Membership:
             return ""
         view = self.view()
         reason = f": {view.reason}" if view.reason else ""
-        since = (
-            f" since {datetime.fromtimestamp(view.since_ms / 1000, UTC):%Y-%m-%d %H:%M:%S} UTC"
-            if view.since_ms
-            else ""
-        )
+        since = ""
+        if view.since_ms:
+            began = datetime.fromtimestamp(view.since_ms / 1000, UTC)
+            since = f" since {began:%Y-%m-%d %H:%M:%S} UTC"
         waits = f"; it waits for {view.waits_for}" if view.waits_for else ""
         return f"this node is {view.member_state}{since}{reason}{waits}"
 
@@ -220,8 +218,7 @@ class Membership:
         return ", ".join(awaited) or "the answers of all members to a second round"
 
     def on_heartbeat(self, peer: NodeId, message: Ping | Pong) -> None:
-        """Handles a peer's heartbeat, which contains the peer's own state and the peer's view of
-        this node."""
+        """Handles a peer's heartbeat, which contains its own state and its view of this node."""
         if isinstance(message, Pong) and message.copy:
             self._stop_as_copy(peer)
             return
@@ -242,6 +239,7 @@ class Membership:
             )
         if isinstance(message, Pong) and message.others:
             self._seen.learn(each for each in message.others if each[0] != self._env.config.me)
+
         if message.epoch is None or message.member_record is None:
             return
         if has_been_member(message.epoch, message.member_record):
@@ -252,11 +250,11 @@ class Membership:
             self._other_lists.pop(peer, None)
         else:
             self._other_lists[peer] = message.members
+
         before = self._heard.get(peer)
         self._heard[peer] = (message.epoch.journal, message.member_record)
-        if isinstance(message, Ping) and (
-            before is None or before[1].state is not message.member_record.state
-        ):
+        changed = before is None or before[1].state is not message.member_record.state
+        if changed and isinstance(message, Ping):
             self._cluster.peers.doubt(peer)  # its state changed, so send a heartbeat now
         self._consider()
 
@@ -277,12 +275,12 @@ class Membership:
                 for peer, pong in pongs.items()
                 if pong and pong.levels.allows(Feature.RELAYED_EPOCHS)
             )
-            await asyncio.gather(
-                *(
-                    self._hello(peer, structs.replace(ping(peer), unreached=unreached))
-                    for peer in relays
-                )
-            )
+            hellos = [
+                self._hello(peer, structs.replace(ping(peer), unreached=unreached))
+                for peer in relays
+            ]
+            await asyncio.gather(*hellos)
+
         self._grace_ends_at = self._env.clock.now() + self._grace_s
         if self._grace_s and not self._others:
             self._tasks.spawn(self._start_alone())
@@ -323,24 +321,18 @@ class Membership:
         directly."""
         ping = self._cluster.peers.heartbeats.ping
         peers = (peer for peer in self._others if peer in unreached)
-        await asyncio.gather(
-            *(
-                self._hello(peer, structs.replace(ping(peer), about=starting), RELAY_S)
-                for peer in peers
-            )
-        )
+        hellos = [
+            self._hello(peer, structs.replace(ping(peer), about=starting), RELAY_S)
+            for peer in peers
+        ]
+        await asyncio.gather(*hellos)
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
-        """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen by this
-        node."""
+        """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen here."""
         if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
             return UNSET
-        return (
-            self._seen.among(
-                (ping.about,) if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)
-            )
-            or UNSET
-        )
+        nodes = [ping.about] if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)
+        return self._seen.among(nodes) or UNSET
 
     def _consider(self) -> None:
         """Decides whether this node founds the cluster, or whether the cluster was already founded
@@ -353,9 +345,8 @@ class Membership:
         ):
             return
         nodes = self._cluster.nodes
-        if self._other_lists or (
-            nodes.joined and not (nodes.from_list and self._env.config.me in nodes.members)
-        ):
+        listed = nodes.from_list and self._env.config.me in nodes.members
+        if self._other_lists or (nodes.joined and not listed):
             return
         verdict = founding(
             self._epochs.epoch.journal, self._identity.founders, self._others, self._heard
@@ -364,11 +355,8 @@ class Membership:
             self._deciding = True
             self._tasks.spawn(self._found(verdict))
         elif isinstance(verdict, Lost):
-            self.lose(
-                Reason.ADDED.sentence()
-                if nodes.state(self._env.config.me) == "joining"
-                else verdict.reason
-            )
+            added = nodes.state(self._env.config.me) == "joining"
+            self.lose(Reason.ADDED.sentence() if added else verdict.reason)
 
     async def _found(self, verdict: Found) -> None:
         try:
@@ -402,10 +390,8 @@ class Membership:
             for peer, pong in pongs.items()
             if pong and pong.member_record
         }
-        return (
-            founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh)
-            == verdict
-        )
+        second = founding(self._epochs.epoch.journal, self._identity.founders, self._others, fresh)
+        return second == verdict
 
     def _open(self) -> None:
         if not self.refusal:
@@ -517,7 +503,6 @@ class Membership:
 
     def plan(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
         """Describes what ``rejoin_from`` would do. Raises ``RejoinRefused``."""
-        me = self._env.config.me
         state = self._epochs.member_record.state
         if self._stopped:
             raise RejoinRefused(self._stop_reason)
@@ -544,10 +529,14 @@ class Membership:
             )
         if member:
             return self._plan_rest(sources, accept_loss=accept_loss)
+        return self._plan_rejoin(sources, accept_loss=accept_loss)
+
+    def _plan_rejoin(self, sources: frozenset[NodeId], *, accept_loss: bool) -> str:
+        me = self._env.config.me
         members = grantors(self._cluster.nodes)
         majority = members.majority
         voters = len(members.nodes)
-        # A majority may include no voter.
+        # With lists, a majority of the members may include no voter of some repository.
         if len(sources) >= majority and not (accept_loss and self._cluster.nodes.from_list):
             raise RejoinRefused(
                 "the given nodes are a majority, "
@@ -559,11 +548,10 @@ class Membership:
                 "acknowledged pushes stored only on other nodes would be lost permanently; "
                 "if those nodes will not return, confirm with --accept-loss"
             )
-        taken = (
-            f"it restores everything from {', '.join(sorted(sources))}"
-            if sources
-            else "it starts with nothing"
-        )
+        if sources:
+            taken = f"it restores everything from {', '.join(sorted(sources))}"
+        else:
+            taken = "it starts with nothing"
         return (
             f"{me} becomes a member again in a new incarnation; {taken}; "
             "whatever only other nodes held is lost"
@@ -625,6 +613,7 @@ class Membership:
             self._obstacle = "a heartbeat from a node of its cluster"
             await asyncio.sleep(CLUSTER_POLL_S)
         self._obstacle = ""
+
         while True:
             self._rejoining = Rejoining(
                 self._env,
@@ -647,6 +636,7 @@ class Membership:
                 self._obstacle = ""
             else:
                 break
+
         self._rejoined = not joining
         self.restorer.sources = sources
         self._rejoining = self._task = None

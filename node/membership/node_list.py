@@ -58,7 +58,8 @@ class NodeListKeeper:
         self._changed.set()
 
     def on_lists_changed(self) -> None:
-        if (blob := self._cluster.catalog.lists.cluster.get(NODES_KEY, b"")) != self._blob:
+        blob = self._cluster.catalog.lists.cluster.get(NODES_KEY, b"")
+        if blob != self._blob:
             self._blob = blob
             self._changed.set()
 
@@ -110,10 +111,10 @@ class NodeListKeeper:
 
     def obstacle(self, node: NodeId, pongs: Mapping[NodeId, Pong]) -> str:
         """Returns why a peer cannot accept repositories, or an empty string."""
-        if (pong := pongs.get(node)) is None:
-            reason = next(
-                (each.reason for each in self._cluster.peers.states() if each.node == node), ""
-            )
+        pong = pongs.get(node)
+        if pong is None:
+            reasons = {each.node: each.reason for each in self._cluster.peers.states()}
+            reason = reasons.get(node)
             return f"unreachable ({reason})" if reason else "unreachable"
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             return f"it is {pong.member_record.state.value}"
@@ -140,7 +141,8 @@ class NodeListKeeper:
                     await self._publish_keys()
                 told = ""
             except (NodeError, NodeChangeRefused, RecordRefused) as error:
-                if told != (told := str(error)):
+                if str(error) != told:
+                    told = str(error)
                     log.warning("list of nodes not updated", reason=told)
             pause_s = JOINING_CHECK_S if self._nodes.current.having("joining") else CHECK_S
             with suppress(TimeoutError):
@@ -162,23 +164,17 @@ class NodeListKeeper:
             if node not in heard and current.region_of(node) in reached
         }
         self._silent_since = {node: self._silent_since.get(node, now) for node in silent}
-        if (
-            min(
-                set(current.within(current.home, "active")) - self._cluster.peers.silent,
-                default=None,
-            )
-            != self._env.config.me
-        ):
+
+        live = set(current.within(current.home, "active")) - self._cluster.peers.silent
+        if min(live, default=None) != self._env.config.me:
             return
         for node in current.having("joining", "gone"):
             if node in heard and not self.obstacle(node, await self.survey()):
                 await self.change(SYSTEM, partial(node_edits.activate, node=node))
         for node, since in sorted(self._silent_since.items()):
             edit = partial(node_edits.mark_gone, node=node)
-            if (
-                now - since >= self._env.config.replace_after_s > 0
-                and edit(self._nodes.current) != self._nodes.current
-            ):
+            overdue = now - since >= self._env.config.replace_after_s > 0
+            if overdue and edit(self._nodes.current) != self._nodes.current:
                 pongs = await self.survey()
                 if all(node in pong.unheard for pong in pongs.values()):
                     await self.change(SYSTEM, edit)
@@ -191,19 +187,17 @@ class NodeListKeeper:
         me = self._env.config.me
         listed = self._nodes.current.nodes.get(me)
         own = self._nodes.records[me]
-        if (
-            listed is not None
-            and listed.public_keys
-            and listed != (wanted := replace(own, url=listed.url))
-        ):
-            await self.change(
-                SYSTEM,
-                lambda now: (
-                    node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now
-                ),
-            )
-        elif (
-            self._blob
-            and (stored := decode_nodes(self._blob)).with_new_keys_of(self._nodes.current) != stored
-        ):
-            await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))
+        if listed is not None and listed.public_keys:
+            wanted = replace(own, url=listed.url)
+
+            def publish(now: NodeList) -> NodeList:
+                return node_edits.update(now, me, wanted) if now.nodes.get(me) == listed else now
+
+            if listed != wanted:
+                await self.change(SYSTEM, publish)
+                return
+
+        if self._blob:
+            stored = decode_nodes(self._blob)
+            if stored.with_new_keys_of(self._nodes.current) != stored:
+                await self.change(SYSTEM, lambda now: now.with_new_keys_of(self._nodes.current))

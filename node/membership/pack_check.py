@@ -40,9 +40,8 @@ async def report_missing_packs(config: Config, storage: Storage, nodes: Nodes) -
         for repository in page:
             lack = await _lack(config, storage, repository)
             if lack:
-                storage.damage_signs.add(
-                    (await storage.journal.load(repository, nodes.founders)).register, lack
-                )
+                loaded = await storage.journal.load(repository, nodes.founders)
+                storage.damage_signs.add(loaded.register, lack)
         after = page[-1]
 
 

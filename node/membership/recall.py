@@ -41,13 +41,13 @@ async def recall(
         )
         key_record = key_nodes = None
         await _drop_list(key)
+
     founders = own or (key_record.founders if key_record else ())
     known = _merged(record, key_record)
     state = epochs.member_record.state
     if state is MemberState.NEW and not epochs.member_record.founders and (record or key_record):
-        await epochs.mark_rejoining(
-            (Reason.EMPTIED if founders else Reason.RESET).sentence(cluster_id(founders)), now_ms
-        )
+        reason = Reason.EMPTIED if founders else Reason.RESET
+        await epochs.mark_rejoining(reason.sentence(cluster_id(founders)), now_ms)
     elif state is MemberState.MEMBER and _lacks_growth(
         config, epochs.epoch, known.grown_at, nodes, key_nodes
     ):
@@ -56,7 +56,10 @@ async def recall(
     if founders and not epochs.member_record.founders:
         await epochs.add_founders(founders)
 
-    identity = ClusterIdentity(epochs, [(data, record), *[(key, key_record)] * key.writable], known)
+    folders = [(data, record)]
+    if key.writable:
+        folders.append((key, key_record))
+    identity = ClusterIdentity(epochs, folders, known)
     newest = key_nodes if key_nodes and (nodes is None or key_nodes.supersedes(nodes)) else nodes
     if newest and newest.grown and not nodes == key_nodes == newest:
         with suppress(OSError):  # a node with a full disk must still start

@@ -59,15 +59,18 @@ async def survey(
                 else:
                     log.warning("outdated source skipped", peer=node, kind=type(page).__name__)
 
-    asking = {asyncio.create_task(query(node)) for node in cluster.nodes.others if first_voters}
+    def is_undecided() -> bool:
+        return any(isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages))
+
+    nodes = cluster.nodes.others if first_voters else ()
+    asking = {asyncio.create_task(query(node)) for node in nodes}
     try:
-        while asking and any(
-            isinstance(verdict, Wait) for _, verdict in _verdicts(me, first_voters, pages)
-        ):
+        while asking and is_undecided():
             done, asking = await asyncio.wait(asking, return_when=asyncio.FIRST_COMPLETED)
             await asyncio.gather(*done)
     finally:
         await cancel_all(asking)
+
     accept_loss = sources is not None and sources <= pages.keys()
     verdicts = dict(_verdicts(me, first_voters, pages, accept_loss=accept_loss))
     if any(isinstance(verdict, Restore) for verdict in verdicts.values()):
@@ -95,7 +98,8 @@ def _verdicts(
         held = {
             node: (records[node][repository],) for node in answered if repository in records[node]
         }
-        if held or (verdict := shared.get((first, answered))) is None:
+        verdict = None if held else shared.get((first, answered))
+        if verdict is None:
             own = {
                 node: structs.replace(pages[node], records=held.get(node, ()), unrestored=())
                 for node in answered
@@ -103,10 +107,9 @@ def _verdicts(
             verdict = decide(me, repository, first, own, accept_loss=accept_loss)
             if not held:
                 shared[first, answered] = verdict
-        yield (
-            repository,
-            replace(verdict, repository=repository) if isinstance(verdict, Restore) else verdict,
-        )
+        if isinstance(verdict, Restore):
+            verdict = replace(verdict, repository=repository)
+        yield repository, verdict
 
 
 async def _remember(

@@ -85,13 +85,12 @@ class Rejoining:
 
     def _new_machine(self) -> Rejoin:
         epochs = self._storage.journal.epochs
+        known = self._known() if self._cluster.nodes.from_list else 0
         return Rejoin(
             self._env.config.me,
             self._members,
             incarnation=epochs.epoch.incarnation,
-            tried=max(
-                epochs.member_record.tried, self._known() if self._cluster.nodes.from_list else 0
-            ),
+            tried=max(epochs.member_record.tried, known),
             spread=self._env.entropy.uniform(1.0),
             sources=self._sources,
         )
@@ -106,10 +105,8 @@ class Rejoining:
             self._feed(Begin())
             while self._machine.step is not RejoinStep.DONE:
                 self._feed(await self._next())
-                if self._machine.step in (
-                    RejoinStep.WAITING,
-                    RejoinStep.ASKING,
-                ) and self._members != grantors(self._cluster.nodes):
+                may_restart = self._machine.step in (RejoinStep.WAITING, RejoinStep.ASKING)
+                if may_restart and self._members != grantors(self._cluster.nodes):
                     self._members = grantors(self._cluster.nodes)
                     self._machine = self._new_machine()
                     self._feed(Begin())
@@ -117,9 +114,9 @@ class Rejoining:
             await self._tasks.end()
 
     async def _next(self) -> RejoinEvent:
-        timeout_s = (
-            None if self._wake_at is None else max(0.0, self._wake_at - self._env.clock.now())
-        )
+        timeout_s = None
+        if self._wake_at is not None:
+            timeout_s = max(0.0, self._wake_at - self._env.clock.now())
         try:
             async with asyncio.timeout(timeout_s):
                 return await self._events.get()
@@ -175,9 +172,8 @@ class Rejoining:
         stored = [record.voters for record in page.records if record.committed.version]
         if not stored or voters in stored or self._cluster.nodes.from_list:
             return ""
-        return (
-            f"an operator: {MembersChanged(voters.nodes, stored[0].nodes, f'the data of {sender}')}"
-        )
+        conflict = MembersChanged(voters.nodes, stored[0].nodes, f"the data of {sender}")
+        return f"an operator: {conflict}"
 
     def _counts(self, sender: NodeId, answer: Enrolment | AcceptorPage) -> bool:
         """Whether the answer counts. An answer from an outdated epoch counts only after
@@ -223,7 +219,7 @@ class Rejoining:
         except Exception:
             await self._restored(wanted, INTERNAL_ERROR)
             raise
-        # Skipped on cancellation, because the attempt is then over.
+        # This is skipped on cancellation, because the attempt is then over.
         await self._restored(wanted, problem)
 
     async def _restored(self, wanted: Restore, problem: str) -> None:
@@ -237,8 +233,8 @@ class Rejoining:
             listed = effect.by_repository or await may_be_complete(
                 self._storage.journal, self._cluster.nodes
             )
-            if listed and (
-                failure := await restore_lists(
+            if listed:
+                failure = await restore_lists(
                     self._env,
                     self._storage,
                     self._cluster,
@@ -246,12 +242,13 @@ class Rejoining:
                     effect.incarnation,
                     self._sources,
                 )
-            ):
-                problem = failure
-                return
+                if failure:
+                    problem = failure
+                    return
+
             for damage in list(self._storage.journal.damages):
-                # No other node has this record.
                 if damage.repository is not None and damage.part is DamagedPart.RECORD:
+                    # No other node has this record.
                     await self._storage.journal.epochs.forget(damage.repository)
                     self._storage.journal.repaired(damage)
             await self._replicas.replay_once()

@@ -1,5 +1,4 @@
-"""Answers a rejoining peer: grants the peer a new incarnation, and sends it acceptor records (R4,
-P14)."""
+"""Answers a rejoining peer: grants a new incarnation, and sends acceptor records (R4, P14)."""
 
 from contextlib import suppress
 from dataclasses import replace
@@ -53,9 +52,10 @@ class RejoinSource:
         specific repositories is already enrolled by a majority."""
         epochs = self._epochs
         enrolment = await self.enrol(node, message.incarnation, message.attempt)
-        granted = (
-            enrolment.newest == message.incarnation if message.repositories else enrolment.granted
-        )
+        if message.repositories:
+            granted = enrolment.newest == message.incarnation
+        else:
+            granted = enrolment.granted
         page = AcceptorPage(granted, (), False, epochs.epoch.incarnation)
         if granted:
             page = await self._filled(page, message)
@@ -74,21 +74,20 @@ class RejoinSource:
         self._fence.hasten(repository)
         incarnation = self._epochs.epoch.incarnation
         status = Status(
-            repository,
-            ORIGIN.digest,
-            incarnation,
-            ORIGIN,
-            NO_BALLOT,
-            ORIGIN,
-            False,
-            0,
+            repository=repository,
+            voters=ORIGIN.digest,
+            incarnation=incarnation,
+            committed=ORIGIN,
+            accepted_ballot=NO_BALLOT,
+            accepted_base=ORIGIN,
+            accepted_change=False,
+            applied=0,
             set_aside=UNRESTORED,
             code=code_of(UNRESTORED),
         )
         with suppress(StorageError):
-            old = (await self._epochs.records_of([repository], self._cluster.nodes.founders)).get(
-                repository
-            )
+            records = await self._epochs.records_of([repository], self._cluster.nodes.founders)
+            old = records.get(repository)
             if old:
                 return replace(status, old_version=old.committed.version)
         return status

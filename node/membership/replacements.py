@@ -56,10 +56,8 @@ class Replacements:
         invitation = self._invitations.get(node)
         if invitation is None or self._clock.now() >= invitation.expires_at:
             return False
-        unspent = self._nodes.records[node].public_keys in (
-            invitation.replaces,
-            (request.public_key,),
-        )
+        keys = self._nodes.records[node].public_keys
+        unspent = keys in (invitation.replaces, (request.public_key,))
         return unspent and request.signed_by(invitation.public_key)
 
     async def redeem(self, request: JoinRequest) -> None:
@@ -81,9 +79,8 @@ class Replacements:
                 raise
             # Another list may be adopted first.
             while self._nodes.current.nodes[node].public_keys != (request.public_key,):
-                await self._nodes.adopt(
-                    replace(edit(self._nodes.current), version=self._nodes.version + 1)
-                )
+                edited = edit(self._nodes.current)
+                await self._nodes.adopt(replace(edited, version=self._nodes.version + 1))
         log.warning("node replaced", peer=node)
 
     async def _check_lost(self, node: NodeId) -> None:

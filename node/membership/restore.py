@@ -99,9 +99,9 @@ class Restoring:
         restored to a time before other nodes joined (I6)."""
         own = self._register.voters
         wanted = self._wanted.voters
-        return own.number < wanted.number or (
-            own.number == wanted.number and own.nodes != wanted.nodes
-        )
+        if own.number == wanted.number:
+            return own.nodes != wanted.nodes
+        return own.number < wanted.number
 
     async def _load(self) -> Loaded:
         """Loads the repository.
@@ -144,6 +144,7 @@ class Restoring:
                 f"{committed.version}",
                 divergent=True,
             )
+
         while (version := self._register.position.version) < committed.version:
             holders = tuple(dict.fromkeys(self._peers))
             history = staged_history(
@@ -172,12 +173,11 @@ class Restoring:
                         divergent=True,
                     ) from None
                 await self._skip(holders)
+
             if self._register.position.version == version:
                 raise CatchUpFailed(f"no history after version {version}")
-            if (
-                self._register.position.version >= self._deleted_at_version
-                and not await self._unsorted(synced)
-            ):
+            past_deletion = self._register.position.version >= self._deleted_at_version
+            if past_deletion and not await self._unsorted(synced):
                 synced = await self._apply(synced)
         if synced < self._register.position.version:
             await self._apply(synced)
@@ -193,9 +193,9 @@ class Restoring:
     async def _unsorted(self, synced: int) -> bool:
         """Whether the folder may mix packs from before and after a deletion.
         If so, cleanup must wait for the full history."""
-        return synced < self._register.deleted_at_version and bool(
-            await self._storage.store.cleanup.namesakes(self._repository)
-        )
+        if synced >= self._register.deleted_at_version:
+            return False
+        return bool(await self._storage.store.cleanup.namesakes(self._repository))
 
     async def _apply(self, synced: int) -> int:
         """Applies the learned changes, and returns the last durable version. The rejoin continues
@@ -234,31 +234,30 @@ class Restoring:
             )
             for step in steps
         ]
-        for step, (verdict, _) in zip(steps, await asyncio.gather(*writes), strict=True):
+        results = await asyncio.gather(*writes)
+        for step, (verdict, _) in zip(steps, results, strict=True):
             if verdict not in (WriteVerdict.DONE, WriteVerdict.REPEATED):
                 raise StorageError(
                     f"version {step.change.position.version} was not written: {verdict.value}"
                 )
             if self._repository != ACCESS_REPOSITORY.key:
                 self._register = self._register.applied(step.change)
-        if (
-            self._repository == ACCESS_REPOSITORY.key
-        ):  # reload from the journal, which keeps a long repository list on disk (N7)
-            self._register = (
-                await self._storage.journal.load(self._repository, self._first_voters)
-            ).register
+        if self._repository == ACCESS_REPOSITORY.key:
+            # Reload from the journal, which keeps a long repository list on disk (N7).
+            loaded = await self._storage.journal.load(self._repository, self._first_voters)
+            self._register = loaded.register
 
     async def _skip(self, holders: tuple[NodeId, ...]) -> None:
         """Skips ahead by copying a peer's snapshot (K9)."""
         here = self._register
         snapshot = await staged_snapshot(
-            self._env.signer,
-            self._storage,
-            self._cluster.peers,
-            self._packs,
-            here,
-            holders,
-            {self._wanted.committed},
+            signer=self._env.signer,
+            storage=self._storage,
+            peers=self._cluster.peers,
+            packs=self._packs,
+            here=here,
+            holders=holders,
+            known_committed={self._wanted.committed},
             lossy=self._lossy,
         )
         entry = snapshot.entry
@@ -286,23 +285,22 @@ class Restoring:
         change = accepted.change if accepted is not None else None
         packs: tuple[InlinePack, ...] = ()
         if change is not None and change.base == self._register.position:
-            problem = await self._packs.stage_change(
-                change, self._peers
-            ) or await self._activity.files.for_vote(change)
+            problem = await self._packs.stage_change(change, self._peers)
+            if not problem:
+                problem = await self._activity.files.for_vote(change)
             if problem and not self._lossy:
                 return problem
             packs = self._storage.store.inline(change.packs)
+
         op = RejoinOp(self._repository, wanted.promised, accepted)
         verdict, _ = await self._storage.journal.write(
             op, at_ms=self._env.clock.wall_ms(), packs=packs
         )
         if verdict is WriteVerdict.DIVERGENT:
             return await self._set_aside("one ballot or one version has two values")
-        return (
-            f"history ends before the base of the accepted change ({verdict.value})"
-            if verdict is WriteVerdict.MOVED
-            else ""
-        )
+        if verdict is WriteVerdict.MOVED:
+            return f"history ends before the base of the accepted change ({verdict.value})"
+        return ""
 
     async def _start_over(self, reason: str) -> str:
         """Hides this node's divergent copy from clients, and fetches the repository again, even if

@@ -39,26 +39,19 @@ async def restore_lists(
 ) -> str:
     """Returns why the step failed, or an empty string. Raises ``StorageError``."""
     founders = cluster.nodes.founders
+    wanted = {ACCESS_REPOSITORY.key: founders}
+    lossy = sources is not None
     for _ in range(TRIES_MAX):
-        verdict = (
-            await survey(
-                env.config,
-                storage.journal,
-                cluster,
-                incarnation,
-                {ACCESS_REPOSITORY.key: founders},
-                sources,
-            )
-        )[ACCESS_REPOSITORY.key]
-        if not isinstance(verdict, Restore):
+        verdicts = await survey(env.config, storage.journal, cluster, incarnation, wanted, sources)
+        verdict = verdicts[ACCESS_REPOSITORY.key]
+        if isinstance(verdict, Restore):
+            restoring = Restoring(env, storage, cluster, activity, verdict, founders, lossy=lossy)
+            problem = await restoring.restore()
+            if not problem:
+                await _record_unrestored(env.config, storage, cluster.nodes, verdict)
+                return ""
+        else:
             problem = verdict.reason
-        elif not (
-            problem := await Restoring(
-                env, storage, cluster, activity, verdict, founders, lossy=sources is not None
-            ).restore()
-        ):
-            await _record_unrestored(env.config, storage, cluster.nodes, verdict)
-            return ""
         await asyncio.sleep(RESEND_S)
     return f"{ACCESS_REPOSITORY}: {problem}"
 
@@ -95,15 +88,16 @@ async def _is_joining(config: Config, store: ObjectStore, nodes: Nodes, register
     """Whether the restored list shows this node as joining.
     The list from heartbeats may be older."""
     me = config.me
-    if nodes.state(me) != "joining" or (ref := register.refs.get(NODES_TAG)) is None:
+    if nodes.state(me) != "joining":
+        return False
+    ref = register.refs.get(NODES_TAG)
+    if ref is None:
         return False
     blobs = await store.reader.read_blobs(register.name, [ref.oid])
     return ref.oid in blobs and me in decode_nodes(blobs[ref.oid]).having("joining")
 
 
 def _tags(change: Change | None) -> set[RefName]:
-    return (
-        {update.ref for request in change.requests for update in request.updates}
-        if change
-        else set()
-    )
+    if not change:
+        return set()
+    return {update.ref for request in change.requests for update in request.updates}

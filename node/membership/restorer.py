@@ -36,8 +36,7 @@ log = structlog.get_logger()
 
 
 class Restorer:
-    """Implements ``fencing.Backlog``: restores this node's repositories in the background and on
-    demand."""
+    """Implements ``fencing.Backlog``: restores repositories in the background and on demand."""
 
     def __init__(
         self, env: Environment, storage: Storage, cluster: ClusterView, activity: NodeActivity
@@ -66,10 +65,8 @@ class Restorer:
         if self._obstacle and self._obstacle[0] in self.left:
             repository, reason = self._obstacle
             stuck = f" ({reason}), such as {reference_in(self._cluster.catalog.lists, repository)}"
-        return (
-            f"{len(self.left)} {'repository' if len(self.left) == 1 else 'repositories'} to "
-            f"be restored{stuck}"
-        )
+        noun = "repository" if len(self.left) == 1 else "repositories"
+        return f"{len(self.left)} {noun} to be restored{stuck}"
 
     def enter(self) -> None:
         if self.left and (self._passes is None or self._passes.done()):
@@ -106,7 +103,7 @@ class Restorer:
             if len(self.left) < count and not self._storage.fence.refusal:
                 pause_s = RETRY.first_s
                 count = len(self.left)
-                # Lets maintenance resolve in-doubt changes and fetch history and large files.
+                # This lets maintenance resolve in-doubt changes and fetch history and large files.
                 self._storage.fence.lift()
             if not self.left:
                 break
@@ -117,6 +114,7 @@ class Restorer:
             )
             await asyncio.sleep(pause_s)
             pause_s = RETRY.after(pause_s)
+
         log.info("all repositories restored")
         try:
             # The restore may have brought back deleted small packs (K3).
@@ -126,11 +124,8 @@ class Restorer:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
     def _page(self, after: str) -> Sequence[RepoId]:
-        limit = (
-            NAMED_MAX
-            if self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS)
-            else RECORDS_PAGE
-        )
+        long_surveys = self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS)
+        limit = NAMED_MAX if long_surveys else RECORDS_PAGE
         try:
             return self._epochs.unrestored_page(after, limit)
         except StorageError:
@@ -148,6 +143,7 @@ class Restorer:
                 if repository in self.left:
                     await self._drop_unlisted(repository)
             await self._mark_all(unlisted & absent)
+
             verdicts = await survey(
                 self._env.config,
                 self._storage.journal,
@@ -165,6 +161,7 @@ class Restorer:
         except Exception as error:
             self._failed(repositories[0], error)
             return
+
         async with asyncio.TaskGroup() as group:
             for repository, verdict in verdicts.items():
                 if repository not in done:
@@ -180,10 +177,11 @@ class Restorer:
         if not catalog.complete or not all(map(catalog.get, repositories)):
             await catalog.refresh()
         unlisted = None if catalog.complete else catalog.founders
-        return {
-            each: listing.voters if (listing := catalog.get(each)) else unlisted
-            for each in repositories
-        }
+        voters: dict[RepoId, VoterSet | None] = {}
+        for repository in repositories:
+            listing = catalog.get(repository)
+            voters[repository] = listing.voters if listing else unlisted
+        return voters
 
     def _needs_no_write(self, verdict: Restore | Wait) -> bool:
         """Whether a repository that has no journal row can be skipped. After an operator has
@@ -203,7 +201,8 @@ class Restorer:
         demand."""
         free = [each for each in repositories if each not in self._active]
         if free:
-            self._active |= dict.fromkeys(free, saved := asyncio.Event())
+            saved = asyncio.Event()
+            self._active |= dict.fromkeys(free, saved)
             try:
                 await self._epochs.mark_restored(*free)
             finally:
@@ -251,9 +250,8 @@ class Restorer:
         """Returns why the restore failed, or an empty string."""
         if isinstance(verdict, Wait):
             return await self._unless_abandoned(repository, verdict.reason)
-        if self._env.config.me in verdict.voters.nodes or await self._has_copy(
-            repository, first_voters
-        ):
+        votes = self._env.config.me in verdict.voters.nodes
+        if votes or await self._has_copy(repository, first_voters):
             for name in await self._storage.store.cleanup.namesakes(repository):
                 await self._storage.store.cleanup.tidy(name, at_start=False)
             problem = await Restoring(
@@ -284,11 +282,10 @@ class Restorer:
         """Whether a copy remains from an old disk.
         A former voter updates such a copy, and deletes it later (P13)."""
         try:
-            return (
-                await self._storage.journal.load(repository, first_voters)
-            ).record.committed.version > 0
+            loaded = await self._storage.journal.load(repository, first_voters)
         except JournalDamaged:
             return True
+        return loaded.record.committed.version > 0
 
     def _failed(self, repository: RepoId, error: Exception) -> None:
         self._obstacle = (repository, str(error) or type(error).__name__)

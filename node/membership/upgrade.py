@@ -17,8 +17,10 @@ log = structlog.get_logger()
 
 ANSWER_S = 2.0
 """How long a survey waits for each member."""
-FINALIZE_S, POLL_S = 5.0, 0.1
-"""How long ``finalize`` waits for the members to finish, and how often it polls them."""
+FINALIZE_S = 5.0
+"""How long ``finalize`` waits for the members to finish."""
+POLL_S = 0.1
+"""How often ``finalize`` polls the members."""
 RETRY_S = 5.0
 """The pause before retrying a failed write of the level to the journal."""
 
@@ -134,11 +136,10 @@ class Upgrade:
         try:
             pong = await peers.request(peer, peers.heartbeats.ping(peer), timeout_s=ANSWER_S)
         except TransportError as error:
-            obstacle = (
-                "its version is too old: upgrade it"
-                if error.wrong_version
-                else f"no answer ({error})"
-            )
+            if error.wrong_version:
+                obstacle = "its version is too old: upgrade it"
+            else:
+                obstacle = f"no answer ({error})"
             return MemberLevels(peer, "", None, obstacle)
         self.observe(peer, pong.levels)
         obstacle = ""

@@ -70,9 +70,8 @@ class Vouchers:
         founders = nodes.current.founders
         # A founder can also forget a peer that was added to ``members`` later, because settings can
         # be rolled back too.
-        remembered = nodes.configured(peer) and (
-            peer in founders or self._env.config.me not in founders
-        )
+        survives_rollback = peer in founders or self._env.config.me not in founders
+        remembered = nodes.configured(peer) and survives_rollback
         if remembered or nodes.state(peer) in (None, "removed") or not self._identity.founders:
             return UNSET
         record = nodes.records[peer]
@@ -88,13 +87,13 @@ class Vouchers:
         voucher = self._open(me, sealed)
         if voucher is None or voucher.node == me:
             return None
-        if (
-            voucher.node not in self._cluster.nodes.records
-            and not 0 < voucher.joining_in <= self._cluster.nodes.version
-            and await self._identity.compare(voucher.node, voucher.founders, self._env.clock.now())
-            and await self._rolled_back(FORGOTTEN)
-        ):
-            self._cluster.nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
+        nodes = self._cluster.nodes
+        cancelled_join = 0 < voucher.joining_in <= nodes.version
+        if voucher.node not in nodes.records and not cancelled_join:
+            now = self._env.clock.now()
+            same_cluster = await self._identity.compare(voucher.node, voucher.founders, now)
+            if same_cluster and await self._rolled_back(FORGOTTEN):
+                nodes.trust(voucher.node, NodeRecord(voucher.url, voucher.public_keys))
         return self._seal(Voucher(self._identity.founders, me))
 
     async def run(self) -> None:
@@ -111,12 +110,10 @@ class Vouchers:
                 self._identity.vouchers
                 and self._cluster.nodes.state(self._env.config.me) != "joining"
             ):
-                unheard = self._cluster.peers.others.difference(
-                    self._cluster.peers.heartbeats.heard
-                )
-                await asyncio.gather(
-                    *map(self._remind, sorted(unheard.intersection(self._identity.vouchers)))
-                )
+                peers = self._cluster.peers
+                unheard = peers.others.difference(peers.heartbeats.heard)
+                issuers = sorted(unheard.intersection(self._identity.vouchers))
+                await asyncio.gather(*map(self._remind, issuers))
 
     async def _remind(self, peer: NodeId) -> None:
         assert self._show is not None
@@ -131,10 +128,8 @@ class Vouchers:
     def _seal(self, voucher: Voucher) -> bytes:
         if voucher.node not in self._signed or self._signed[voucher.node][0] != voucher:
             content = msgspec.json.encode(voucher)
-            self._signed[voucher.node] = (
-                voucher,
-                self._env.signer.sign(self._statement(content)) + content,
-            )
+            signature = self._env.signer.sign(self._statement(content))
+            self._signed[voucher.node] = (voucher, signature + content)
         return self._signed[voucher.node][1]
 
     def _open(self, issuer: NodeId, sealed: bytes) -> Voucher | None:

@@ -11,26 +11,22 @@ from node.crypto.hook_keys import successor_of
 from node.crypto.invitations import Welcome
 
 OWN = {
-    *(
-        "node_id",
-        "members",
-        "host",
-        "port",
-        "ssh_host",
-        "public_url",
-        "public_ssh",
-        "fault_points",
-        "replicas",
-    ),
-    *(
-        "data_dir",
-        "private_key",
-        "hook_key",
-        "ssh_host_keys",
-        "tls_certificate",
-        "tls_key",
-        "amqp_ca",
-    ),
+    "node_id",
+    "members",
+    "host",
+    "port",
+    "ssh_host",
+    "public_url",
+    "public_ssh",
+    "fault_points",
+    "replicas",
+    "data_dir",
+    "private_key",
+    "hook_key",
+    "ssh_host_keys",
+    "tls_certificate",
+    "tls_key",
+    "amqp_ca",
 }
 """Settings that a new node does not inherit.
 All others are copied, so that every node enforces the same limits and hooks."""
@@ -43,7 +39,7 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
         mode="json", exclude=OWN, exclude_defaults=True, exclude_none=True
     )
     settings |= {"cluster": config.cluster, "access": config.access}
-    # It names the whole cluster.
+    # A public URL with one of these hosts names the whole cluster.
     if config.public_url and urlsplit(config.public_url).hostname in config.host_names:
         settings["public_url"] = config.public_url
     settings["members"] = [each.model_dump(mode="json", exclude_defaults=True) for each in members]
@@ -64,12 +60,11 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
         )
     files = {name: path.read_bytes() for name, path in paths.items() if path.exists()}
     if config.amqp_ca is not None:
-        settings["amqp_ca"], files[BROKER_CA] = BROKER_CA, broker_ca(config.amqp_ca)
-    return Welcome(
-        settings,
-        files,
-        bool(config.tls_certificate and not issued_by_cluster(config.tls_certificate.read_bytes())),
-    )
+        files[BROKER_CA] = broker_ca(config.amqp_ca)
+        settings["amqp_ca"] = BROKER_CA
+    certificate = config.tls_certificate
+    from_other_ca = bool(certificate and not issued_by_cluster(certificate.read_bytes()))
+    return Welcome(settings, files, from_other_ca)
 
 
 def shares_host(url: str, others: Iterable[str]) -> bool:
