@@ -49,9 +49,8 @@ class Bitmaps:
         covered = await repacker.in_bitmap(register.name)
         if any(name not in register.packs for name in covered):
             return True
-        return sum(register.packs[name].pack.index_size_bytes for name in covered) < total * (
-            1 - UNCOVERED_MAX
-        )
+        covered_bytes = sum(register.packs[name].pack.index_size_bytes for name in covered)
+        return covered_bytes < total * (1 - UNCOVERED_MAX)
 
     def interrupt(self, repository: RepoId) -> None:
         """Interrupts ``make`` if it is running for this repository."""
@@ -65,7 +64,8 @@ class Bitmaps:
         began_at = self._env.clock.now()
         assert self._store.repacker is not None
         try:
-            async with asyncio.timeout(within_s) as self._making[register.repository]:
+            async with asyncio.timeout(within_s) as limit:
+                self._making[register.repository] = limit
                 await self._store.repacker.make_bitmap(register)
         except TimeoutError:
             return False

@@ -24,7 +24,8 @@ async def keep_renewed(certificate: ServerCertificate, clock: ClusterClock) -> N
         pause_s = CHECK_S
         if certificate.validity.is_due(clock.bounds()):
             try:
-                renewed = await asyncio.to_thread(certificate.renew_if_due, await clock.refreshed())
+                now = await clock.refreshed()
+                renewed = await asyncio.to_thread(certificate.renew_if_due, now)
                 if renewed:
                     log.info("certificate renewed", ends=renewed.not_valid_after_utc.isoformat())
             except (KeyRefused, OSError, ValueError) as error:

@@ -113,11 +113,10 @@ class GarbageCollector:
         async def checked() -> PackRef:
             stored = _stored(register) if in_pieces else ()
             retained = await repacker.collect(register.name, register.needs(0).packs, roots, stored)
-            await (
-                repacker.check_piece(register.name, retained, stored, roots)
-                if in_pieces
-                else repacker.check_collected(retained, roots)
-            )
+            if in_pieces:
+                await repacker.check_piece(register.name, retained, stored, roots)
+            else:
+                await repacker.check_collected(retained, roots)
             return retained
 
         retained = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
@@ -129,8 +128,11 @@ class GarbageCollector:
             partial(drop_files, self._storage.journal, self._replacing, register, [retained]),
             "rest" if in_pieces else UNSET,
         )
+
         took_ms = round((self._env.clock.now() - began_at) * 1000)
-        size = sum(map(size_of, (retained, *(_stored(register) if in_pieces else ()))))
+        size = size_of(retained)
+        if in_pieces:
+            size += sum(map(size_of, _stored(register)))
         log.info(
             "packs swept",
             repository=register.repository,
@@ -144,7 +146,8 @@ class GarbageCollector:
         """Reuses large packs that contain no garbage. Skips the smallest pack, because a garbage
         collection must replace some pack."""
         repacker = self._replacing.repacker
-        for pack in sorted(_marked(register), key=size_of)[:0:-1]:
+        by_size = sorted(_marked(register), key=size_of)
+        for pack in reversed(by_size[1:]):
             if size_of(pack) < repack.PIECE_BYTES * REUSED_SHARE_MIN:
                 break
             examine = partial(repacker.is_reusable, register.name, pack, _stored(register), roots)
@@ -200,12 +203,8 @@ class GarbageCollector:
             await repacker.check_collected(message.packs[0], roots)
 
     async def _roots(self, register: Register) -> set[Oid]:
-        return await roots_of(
-            self._storage.journal,
-            register,
-            await kept_by_mark(self._storage.journal, register),
-            register.marked,
-        )
+        keeps_from = await kept_by_mark(self._storage.journal, register)
+        return await roots_of(self._storage.journal, register, keeps_from, register.marked)
 
 
 def _marked(register: Register) -> list[PackRef]:

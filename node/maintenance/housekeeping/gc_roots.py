@@ -35,15 +35,15 @@ async def oldest_kept(env: Environment, journal: Journal, peers: Peers, register
     Unordered timestamps do no harm, as the search advances only to versions that a majority has
     confirmed as old. Raises ``ReadUnavailable`` if the current time cannot be read from a majority.
     """
-    since_ms = (await env.clock.confirmed()).earliest_ms - env.config.sweep_days * 86_400_000
+    now = await env.clock.confirmed()
+    since_ms = now.earliest_ms - env.config.sweep_days * 86_400_000
     stamps = _VotersStamps(peers, register.voters)
     low = await kept_by_mark(journal, register)
     high = register.position.version
     while low < high:
         middle = (low + high + 1) // 2
-        if await stamps.committed_before(
-            (await history_page(journal, register, middle - 1, 1))[0], since_ms
-        ):
+        entries = await history_page(journal, register, middle - 1, 1)
+        if await stamps.committed_before(entries[0], since_ms):
             low = middle
         else:
             high = middle - 1
@@ -97,7 +97,8 @@ async def kept_by_mark(journal: Journal, register: Register) -> int:
 
 async def mark_of(journal: Journal, register: Register) -> Request:
     """Returns the request that began the latest garbage collection. There must have been one."""
-    return (await history_page(journal, register, register.marked - 1, 1))[0].change.requests[0]
+    entries = await history_page(journal, register, register.marked - 1, 1)
+    return entries[0].change.requests[0]
 
 
 def with_root(request: Request, root: Oid | None, level: int) -> Request:
@@ -114,11 +115,9 @@ def with_root(request: Request, root: Oid | None, level: int) -> Request:
 
 def root_of(request: Request) -> Oid | None:
     """Decodes what ``with_root`` has stored."""
-    return (
-        Oid(request.key.removeprefix(_ROOT_PREFIX))
-        if request.key and request.key.startswith(_ROOT_PREFIX)
-        else None
-    )
+    if request.key and request.key.startswith(_ROOT_PREFIX):
+        return Oid(request.key.removeprefix(_ROOT_PREFIX))
+    return None
 
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
@@ -129,15 +128,13 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
     """The values that refs had at version ``last``.
     Only refs that have moved since then are included."""
     while first < register.position.version:
-        for entry in await history_page(
-            journal, register, first, min(HISTORY_PAGE, register.position.version - first)
-        ):
+        limit = min(HISTORY_PAGE, register.position.version - first)
+        for entry in await history_page(journal, register, first, limit):
             first += 1
             if first <= last:
                 roots.update(filter(None, map(root_of, entry.change.requests)))
-            for update in (
-                update for request in entry.change.requests for update in request.updates
-            ):
+            updates = (update for request in entry.change.requests for update in request.updates)
+            for update in updates:
                 if first <= last:
                     roots.add(update.old)
                 else:
@@ -146,11 +143,9 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
             raise StorageError(
                 f"too many ref updates (over {ROOTS_MAX:,}): sweep with --now, or lower sweep_days"
             )
-    await asyncio.to_thread(
-        roots.update,
-        at_last.values(),
-        (ref.oid for name, ref in register.refs.items() if name not in at_last),
-    )
+
+    unmoved = (ref.oid for name, ref in register.refs.items() if name not in at_last)
+    await asyncio.to_thread(roots.update, at_last.values(), unmoved)
     roots.discard(ZERO_OID)
     return roots
 
@@ -161,8 +156,7 @@ async def history_page(
     """Returns a non-empty page of history. A gap is an error, because the garbage collection would
     delete a missing change's objects."""
     entries = list(await journal.history(register.repository, since, limit))
-    if not entries or [entry.change.base.version for entry in entries] != list(
-        range(since, since + len(entries))
-    ):
+    bases = [entry.change.base.version for entry in entries]
+    if not entries or bases != list(range(since, since + len(entries))):
         raise StorageError(f"this node lacks the history after version {since}")
     return entries

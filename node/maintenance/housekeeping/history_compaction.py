@@ -13,9 +13,10 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 
 DAY_S = 86_400.0
-PAUSE_S_MIN, PAUSE_S_MAX = 1.0, 3600.0
-"""Bounds on the pause before each round.
-Within these bounds, the pause equals the ``history_days`` setting."""
+# Within these bounds, the pause before each round equals the ``history_days`` setting.
+PAUSE_S_MIN = 1.0
+PAUSE_S_MAX = 3600.0
+
 KEYS_PAGE = 256
 REST = 4
 """After compressing a block, the node pauses for this multiple of the compression time."""
@@ -45,9 +46,10 @@ class HistoryCompaction:
 
     async def _round(self) -> None:
         after = ""
-        while self._replicas.open and (
-            page := await self._journal.integrity.compressible(after, KEYS_PAGE)
-        ):
+        while self._replicas.open:
+            page = await self._journal.integrity.compressible(after, KEYS_PAGE)
+            if not page:
+                break
             now_ms = (await self._clock.confirmed()).earliest_ms
             for repository in page:
                 try:

@@ -52,6 +52,7 @@ async def drop_files(
     if unnamed and not _drops_orphans(mark):
         collected = [marked.packs[name].pack for name in marked.marked_packs]
         unnamed &= await replacing.repacker.pointed_to(marked.name, collected, ())
+
     searched = set[PackRef]()
     count = tries = 0
     while unnamed and register.marked == marked.marked:
@@ -62,11 +63,9 @@ async def drop_files(
             staged = ()
         some = list(islice(unnamed, FILES_PER_REQUEST_MAX))
         files = register.files
-        drops = tuple(
-            sorted(
-                name for name in some if name in files and files[name].version <= mark.keeps_from
-            )
-        )
+        old = (name for name in some if name in files and files[name].version <= mark.keeps_from)
+        drops = tuple(sorted(old))
+
         try:
             if drops:
                 update = LfsUpdate(drops=drops, searched=register.position.version)
@@ -111,9 +110,8 @@ async def count_dropped(journal: Journal, register: Register) -> int:
     count = 0
     version = register.marked
     while version < register.dropped:
-        for entry in await history_page(
-            journal, register, version, min(HISTORY_PAGE, register.dropped - version)
-        ):
+        limit = min(HISTORY_PAGE, register.dropped - version)
+        for entry in await history_page(journal, register, version, limit):
             count += sum(len(request.lfs.drops) for request in entry.change.requests if request.lfs)
             version += 1
     return count

@@ -79,73 +79,70 @@ class ObsoletePackRemoval:
         before = replica.disk_register
         if not before.exists:
             return None
+
         began_at = self._clock.now()
         files = await self._obsolete_packs.survey(before.name)
         register = replica.disk_register
         needed = self._needed(before)
         if needed is None:
             raise RemovalDeferred("the repository's files do not match the journal yet")
+
         hide = files.shown - needed
         hidden_at = {
             name: at
             for name, at in self._hidden_at.get(repository, {}).items()
             if name in files.hidden_s
         }
-        ages_s = {
-            **files.hidden_s,
-            **{name: min(files.hidden_s[name], began_at - at) for name, at in hidden_at.items()},
-        }
+        ages_s = dict(files.hidden_s)
+        for name, at in hidden_at.items():
+            ages_s[name] = min(ages_s[name], began_at - at)
         hidden_s = {name: age_s for name, age_s in ages_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
+
         bitmap_due = await self.bitmaps.due(register)
         # Renew the bitmap first, because removing obsolete packs also removes the bitmap that
         # covers them (K5).
         if bitmap_due:
             await self._durable(register)
             if not (urgent() or delete or self.bitmaps.busy):
-                bitmap_due = not await self.bitmaps.make(
-                    register, self._time_for_bitmap_s(repository, hidden_s.values())
-                )
+                within_s = self._time_for_bitmap_s(repository, hidden_s.values())
+                bitmap_due = not await self.bitmaps.make(register, within_s)
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
             self._hidden_at[repository] = hidden_at | dict.fromkeys(hide, self._clock.now())
         if urgent():
             self._collected_go_at[repository] = self._clock.now() + self._keep_s + BITMAP_LATER_S
+
         spent_s = self._clock.now() - began_at
         waits_s = [
             self._keep_s - age_s - spent_s for name, age_s in hidden_s.items() if name not in delete
         ]
-        if any(
-            name not in register.packs and name not in hidden_s
-            for name in (*files.shown, *files.hidden_s)
-        ):
+        on_disk = (*files.shown, *files.hidden_s)
+        if any(name not in register.packs and name not in hidden_s for name in on_disk):
             # Recheck later: a pack was just hidden, or belongs to a change that may be aborted.
             waits_s.append(self._keep_s)
-        return min([*waits_s, BITMAP_LATER_S] if bitmap_due else waits_s, default=None)
+        if bitmap_due:
+            waits_s.append(BITMAP_LATER_S)
+        return min(waits_s, default=None)
 
     def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
         """Returns how long a bitmap build may take before collected packs must be deleted, or
         ``None`` if there are no such packs. Packs that were hidden before a restart shorten this
         time."""
         left_s = self._collected_go_at.get(repository, 0.0) - self._clock.now()
-        return (
-            min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S)
-            if left_s > 0
-            else None
-        )
+        if left_s <= 0:
+            return None
+        return min(left_s, self._keep_s - max(hidden_s, default=0.0) + BITMAP_LATER_S)
 
     def _needed(self, register: Register) -> set[str] | None:
-        """Returns the packs that must not be removed right now, or ``None`` if that set is
-        unknown."""
+        """Returns the packs that must not be removed now, or ``None`` if they are unknown."""
         replica = self._replicas.at_hand(register.repository)
         if replica is None or replica.aside or self._storage.journal.failed:
             return None
-        return (
-            replica.packs_needed()
-            if replica.register.deleted_at_version == register.deleted_at_version
-            else None
-        )
+        if replica.register.deleted_at_version != register.deleted_at_version:
+            return None
+        return replica.packs_needed()
 
     async def _durable(self, register: Register) -> None:
         """Waits until the packs in ``register`` are synced, and checks that they exist.

@@ -98,19 +98,17 @@ class PackReplacement:
         replacement for ``packs``. A failure triggers a check for damage. Calls to this method must
         not overlap (K8)."""
         marked = register.marked if kind is ChangeKind.SWEEP else 0
-        if (
-            self._storage.store.free_bytes() - sum(map(size_of, packs))
-            < self._env.config.free_bytes_min
-        ):
+        left_bytes = self._storage.store.free_bytes() - sum(map(size_of, packs))
+        if left_bytes < self._env.config.free_bytes_min:
             raise DiskFull("there is not enough free disk space")
-        if len(
-            set(register.voters.nodes) - self._cluster.peers.suspected
-        ) < self._cluster.nodes.quorum(register.repository, register.voters):
+        reachable = set(register.voters.nodes) - self._cluster.peers.suspected
+        if len(reachable) < self._cluster.nodes.quorum(register.repository, register.voters):
             raise NotReplaced("no quorum is reachable")
+
         await self._on_disk_at(register, register.position.version)
-        self._making = making = _Making(
-            register, frozenset(pack.name for pack in packs), marked, asyncio.timeout(None)
-        )
+        replaces = frozenset(pack.name for pack in packs)
+        making = _Making(register, replaces, marked, asyncio.timeout(None))
+        self._making = making
         try:
             async with making.limit:
                 return await checked()
@@ -136,11 +134,9 @@ class PackReplacement:
             making.interrupt("its packs are gone")
 
     def _making_in(self, repository: RepoId) -> _Making | None:
-        return (
-            self._making
-            if self._making and self._making.register.repository == repository
-            else None
-        )
+        if self._making and self._making.register.repository == repository:
+            return self._making
+        return None
 
     async def propose(
         self,
@@ -161,7 +157,7 @@ class PackReplacement:
         # Peers reuse their local copy of the pack.
         parent = register.repository if part and pack.name in register.packs else ""
         try:
-            # Pins the staged pack, so that other writes cannot evict it while peers verify.
+            # This pins the staged pack, so that other writes cannot evict it while peers verify.
             await store.missing(needs)
             # The voters may have changed meanwhile (P15).
             current = (await self._replicas.get(register.repository)).register
@@ -179,13 +175,13 @@ class PackReplacement:
                 raise NotReplaced(problem)
             if checked is not None:
                 await checked()
+
             if part == "piece":
                 kind = ChangeKind.UPDATE
                 replaces = ()
             elif kind is ChangeKind.SWEEP:  # a marked pack may have been pushed again
-                replaces = (
-                    await self._replicas.get(register.repository)
-                ).register.marked_packs or replaces
+                replica = await self._replicas.get(register.repository)
+                replaces = replica.register.marked_packs or replaces
             await self.submit(kind, register, (pack,), replaces)
         finally:
             await store.discard(needs)
@@ -204,17 +200,17 @@ class PackReplacement:
         txn = self._env.entropy.txn_id()
         at_ms = self._env.clock.wall_ms()
         request = Request(
-            txn,
-            SYSTEM,
-            config.me,
-            at_ms,
-            (),
-            None,
-            packs,
-            None,
-            replaces,
-            register.marked,
-            keeps_from,
+            txn=txn,
+            actor=SYSTEM,
+            node=config.me,
+            at_ms=at_ms,
+            updates=(),
+            head=None,
+            packs=packs,
+            key=None,
+            replaces=replaces,
+            marked=register.marked,
+            keeps_from=keeps_from,
             lfs=lfs,
         )
         if kind is ChangeKind.UPDATE:
@@ -249,9 +245,8 @@ class PackReplacement:
         if len(message.packs) != 1:
             return "this node checks one pack at a time"
         try:
-            register = await self._on_disk_at(
-                (await self._replicas.get(message.repository)).register, message.version
-            )
+            replica = await self._replicas.get(message.repository)
+            register = await self._on_disk_at(replica.register, message.version)
             await check(register, message)
         except PackRefused as error:
             log.error(
@@ -264,21 +259,16 @@ class PackReplacement:
         return ""
 
     async def newest_on_disk(self, register: Register) -> Register:
-        """Waits until the repository's newest version is on disk, and returns the register at that
-        version."""
-        return await self._on_disk_at(
-            register, (await self._replicas.get(register.repository)).register.position.version
-        )
+        """Waits until the repository's newest version is on disk, and returns its register."""
+        replica = await self._replicas.get(register.repository)
+        return await self._on_disk_at(register, replica.register.position.version)
 
     async def _on_disk_at(self, register: Register, version: int) -> Register:
-        """Waits until ``version`` or a later version is on disk, and returns the on-disk
-        register."""
+        """Waits until ``version`` or a later one is on disk, and returns the on-disk register."""
         replica = await self._replicas.get(register.repository)
-        if (
-            not await replica.wait_applied(version, BEHIND_S)
-            or not await replica.write_out(version, BEHIND_S)
-            or replica.aside
-        ):
+        applied = await replica.wait_applied(version, BEHIND_S)
+        written = applied and await replica.write_out(version, BEHIND_S)
+        if not written or replica.aside:
             raise NotReplaced(
                 str(replica.aside or f"version {version} is not on this node's disk yet")
             )

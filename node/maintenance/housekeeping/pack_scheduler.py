@@ -103,11 +103,9 @@ class PackScheduler:
         self._thresholds = Thresholds(
             config.join_packs, config.join_bytes, config.join_quiet_packs, bytes_max
         )
-        self._removal = (
-            ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs)
-            if obsolete_packs
-            else None
-        )
+        self._removal: ObsoletePackRemoval | None = None
+        if obsolete_packs:
+            self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs)
         self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
         self._collections = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """The planned garbage collections of marked repositories."""
@@ -127,14 +125,8 @@ class PackScheduler:
         if self._removal is not None:
             await self._resume(self._removal)
         while self._removal is not None:
-            if not (
-                self._plans
-                or self._collections
-                or self._suggested
-                or self._obsolete_at
-                or self._rounds
-                or self._working
-            ):
+            planned = self._plans or self._collections or self._suggested or self._obsolete_at
+            if not (planned or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.drain()
@@ -156,9 +148,8 @@ class PackScheduler:
             marked = await self._storage.journal.integrity.marked(RESUMED_MAX)
         for repository in marked:
             with suppress(NodeError):
-                register = (
-                    await self._storage.journal.load(repository, self._env.config.voters)
-                ).register
+                loaded = await self._storage.journal.load(repository, self._env.config.voters)
+                register = loaded.register
                 if register.marked_packs and await self._began_collection(register):
                     self._collections[repository] = _Plan(self._env.clock.now(), quiet=False)
                 if register.exists and await removal.has_unlisted(register):
@@ -180,17 +171,13 @@ class PackScheduler:
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``.
         Also postpones this node's job, because a peer is already doing the same work."""
-        plans, job = (
-            (self._collections, self._collector)
-            if message.marked
-            else (self._plans, self._repack_job)
-        )
-        if (plan := plans.get(message.repository)) is not None:
-            plan.at = max(
-                plan.at,
-                self._env.clock.now()
-                + self._patience_s(message.repository, sum(map(size_of, message.packs))),
-            )
+        plans = self._collections if message.marked else self._plans
+        job = self._collector if message.marked else self._repack_job
+        plan = plans.get(message.repository)
+        if plan is not None:
+            size = sum(map(size_of, message.packs))
+            step_in_at = self._env.clock.now() + self._patience_s(message.repository, size)
+            plan.at = max(plan.at, step_in_at)
         with self._report.packing(message.repository, collects=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
 
@@ -202,8 +189,10 @@ class PackScheduler:
         if move.replaced:
             self._plans.pop(register.repository, None)
         plan = self._plans.get(register.repository)
-        if not config.join_packs or (plan is not None and not (plan.quiet and move.changed)):
+        stays_planned = plan is not None and not (plan.quiet and move.changed)
+        if not config.join_packs or stays_planned:
             return
+
         packs = _repackable(register)
         now = chosen(packs, self._thresholds, quiet=False)
         ever = now or chosen(packs, self._thresholds, quiet=True)
@@ -211,9 +200,9 @@ class PackScheduler:
             self._plans.pop(register.repository, None)
             return
         mine = move.mine if move.filled is None else move.filled
-        wait_s = (0 if now else config.join_quiet_s) + (
-            0 if mine else self._patience_s(register.repository, sum(map(size_of, ever)))
-        )
+        wait_s = 0 if now else config.join_quiet_s
+        if not mine:
+            wait_s += self._patience_s(register.repository, sum(map(size_of, ever)))
         self._plans[register.repository] = _Plan(self._env.clock.now() + wait_s, quiet=not now)
 
     def _plan_collection(self, move: DirtyEntry) -> None:
@@ -222,18 +211,16 @@ class PackScheduler:
         now = self._env.clock.now()
         if move.collected and register.exists:
             self._collected.add(repository)
-            # Keep an unfinished one's plan, or a restart or snapshot would delay it.
+            # An unfinished collection keeps its plan, or a restart or snapshot would delay it.
             if not register.marked_packs:
                 self._collections.pop(repository, None)
-        if move.marked is None and (
-            repository in self._collections or not (move.replaced or move.checked or move.walked)
-        ):
+        worth_a_look = move.replaced or move.checked or move.walked
+        if move.marked is None and (repository in self._collections or not worth_a_look):
             return
         if register.marked_packs:
             size = sum(size_of(each.pack) for each in register.packs.values())
-            self._collections[repository] = _Plan(
-                now + (0 if move.marked else self._patience_s(repository, size)), quiet=False
-            )
+            wait_s = 0 if move.marked else self._patience_s(repository, size)
+            self._collections[repository] = _Plan(now + wait_s, quiet=False)
         elif move.walked and self._collector.may_free_enough(register):
             alive = set(register.voters.nodes) - self._cluster.peers.suspected
             if preferred(repository, register.voters, alive) == self._env.config.me:
@@ -249,9 +236,9 @@ class PackScheduler:
         config = self._env.config
         replica = self._replicas.peek(repository)
         voters = replica.voters.nodes if replica else self._cluster.catalog.wanted(repository)
-        return (config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S) * (
-            1 + sum(node < config.me for node in voters)
-        )
+        job_s = config.join_quiet_s / 8 + size / REPACK_BYTES_PER_S
+        rank = 1 + sum(node < config.me for node in voters)
+        return job_s * rank
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
         with suppress(NodeError):  # damage is reported by the component that checked the folder
@@ -275,17 +262,20 @@ class PackScheduler:
 
     def _begin(self, removal: ObsoletePackRemoval) -> None:
         now = self._env.clock.now()
-        for repository in [
+        ready = [
             key for key, at in self._obsolete_at.items() if at <= now and key not in self._rounds
-        ]:
+        ]
+        for repository in ready:
             if len(self._rounds) < ROUNDS_MAX:
                 del self._obsolete_at[repository]
                 self._rounds.add(repository)
                 self._tasks.spawn(self._round(repository, removal))
+
         due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
-        if not self._working and (
-            due := _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)
-        ):
+        if self._working:
+            return
+        due = _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)
+        if due:
             self._working = True
             self._tasks.spawn(self._work(*due))
 
@@ -299,9 +289,11 @@ class PackScheduler:
             register = replica.register
             if not replica.votes:
                 pass  # only voters propose changes (P15)
-            elif joins and (packs := chosen(_repackable(register), self._thresholds, quiet=True)):
-                with self._report.packing(repository, collects=False):
-                    await self._repack_job.join(register, packs)
+            elif joins:
+                packs = chosen(_repackable(register), self._thresholds, quiet=True)
+                if packs:
+                    with self._report.packing(repository, collects=False):
+                        await self._repack_job.join(register, packs)
             elif plans is self._collections and register.marked_packs:
                 with self._report.packing(repository, collects=True):
                     await self._collector.collect(register)
@@ -310,7 +302,7 @@ class PackScheduler:
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))
-            # No back-off, so that this node gets a turn if a faster peer's packs are refused.
+            # Do not back off, so that this node gets a turn if a faster peer's packs are refused.
             plan.pause_s = RETRY.first_s
         except NodeError as error:
             if joins:

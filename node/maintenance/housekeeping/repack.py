@@ -1,5 +1,4 @@
-"""Repacking (K2): combines packs of one repository into a new pack with exactly the same
-objects."""
+"""Repacking (K2): combines a repository's packs into a new pack with exactly the same objects."""
 
 from collections.abc import Sequence
 

@@ -22,9 +22,9 @@ PER_S = 200
 LARGEST = 20
 
 REST_TIMES = 100
-REST_S_MIN, REST_S_MAX = 10.0, 3600.0
-"""Bounds on how long a count is cached.
-Within these bounds, the cache time is ``REST_TIMES`` * the time spent counting."""
+"""A count is cached for this multiple of the time that it took, within the bounds below."""
+REST_S_MIN = 10.0
+REST_S_MAX = 3600.0
 
 log = structlog.get_logger()
 
@@ -63,9 +63,8 @@ class Usage:
         except NodeError as error:
             log.info("repositories not counted", reason=str(error))
         finally:
-            self._due_at = clock.now() + min(
-                max(REST_TIMES * (clock.now() - began_at), REST_S_MIN), REST_S_MAX
-            )
+            rest_s = REST_TIMES * (clock.now() - began_at)
+            self._due_at = clock.now() + min(max(rest_s, REST_S_MIN), REST_S_MAX)
 
     async def _count(self) -> Sizes:
         count = 0
@@ -79,8 +78,8 @@ class Usage:
                 for each in page
                 if each.repository != ACCESS_REPOSITORY.key
             ]
-            count = count + len(sizes)
-            total = total + sum(size for size, _ in sizes)
+            count += len(sizes)
+            total += sum(size for size, _ in sizes)
             largest = heapq.nlargest(LARGEST, (*largest, *sizes))
         return Sizes(count, total, {name: size for size, name in largest})
 

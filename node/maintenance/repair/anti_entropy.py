@@ -95,11 +95,9 @@ class AntiEntropy:
             self._tasks.spawn(self._refresh_behind())
         if self._root_of[0] != self._journal.identity.incarnation:
             return ""
-        return (
-            self._roots.get(peer) or NOTHING_SHARED
-            if self._journal.tree.per_peer
-            else self._roots[""]
-        )
+        if self._journal.tree.per_peer:
+            return self._roots.get(peer) or NOTHING_SHARED
+        return self._roots[""]
 
     def _tree_of(self, peer: str) -> str:
         return peer if self._journal.tree.per_peer else ""
@@ -107,11 +105,8 @@ class AntiEntropy:
     async def page(self, prefixes: Sequence[str], peer: str = "") -> TreePage:
         """Answers a peer's query for subtrees. Raises ``StorageError``."""
         await self._refresh()
-        return TreePage(
-            tuple(
-                await self._query_tree(self._journal.tree.subtrees(prefixes, self._tree_of(peer)))
-            )
-        )
+        subtrees = self._journal.tree.subtrees(prefixes, self._tree_of(peer))
+        return TreePage(tuple(await self._query_tree(subtrees)))
 
     def on_pong(self, peer: NodeId, pong: Pong) -> None:
         """Handles a heartbeat reply.
@@ -119,7 +114,8 @@ class AntiEntropy:
         if not pong.root or not self._replicas.open:
             return
         now = self._clock.now()
-        if now - self._compared_at.setdefault(peer, now) >= self._interval_s:
+        compared_at = self._compared_at.setdefault(peer, now)
+        if now - compared_at >= self._interval_s:
             self._compared_at[peer] = now
             self._tasks.spawn(self._compare(peer, pong.root))
 
@@ -142,9 +138,12 @@ class AntiEntropy:
             if tree.per_peer != self._nodes.from_list:
                 tree.per_peer = self._nodes.from_list
                 self._root_of = (0, 0)
-            if (at := self._journal_at) != self._root_of:
-                while (root := await tree.grow(REFRESH_PAGE)) is None:
+            at = self._journal_at
+            if at != self._root_of:
+                root = await tree.grow(REFRESH_PAGE)
+                while root is None:
                     self._replicas.check()
+                    root = await tree.grow(REFRESH_PAGE)
                 self._roots = await tree.roots() if tree.per_peer else {"": root}
                 self._root_of = at
 
@@ -180,9 +179,8 @@ class AntiEntropy:
             frontier = frontier[PREFIXES_MAX:]
             self.questions += 1
             page = await self._peers.request(peer, TreeHashes(prefixes), timeout_s=QUERY_TIMEOUT_S)
-            for deeper, certain in await self._query_tree(
-                self._journal.tree.compare(page.subtrees, self._tree_of(peer))
-            ):
+            comparison = self._journal.tree.compare(page.subtrees, self._tree_of(peer))
+            for deeper, certain in await self._query_tree(comparison):
                 frontier += deeper
                 found += certain
         return found
@@ -200,12 +198,12 @@ class AntiEntropy:
                 replica.follow(later)
         if theirs is None or (mine is not None and mine.version > theirs.version):
             return  # the peer detects the difference in its own comparison
+
         replica = await self._replicas.get(difference.repository)
+        damaged = replica.aside and replica.aside.cause is Cause.DAMAGED
         if mine is None or theirs.version > mine.version:
             replica.catch_up(theirs.version, (peer,), theirs)
-        elif replica.register.position == mine and not (
-            replica.aside and replica.aside.cause is Cause.DAMAGED
-        ):
+        elif replica.register.position == mine and not damaged:
             await self._judge(replica, peer, mine, theirs)
 
     async def _judge(
@@ -216,9 +214,10 @@ class AntiEntropy:
         held: Counter[str] = Counter({mine.digest: 1})
         voters = replica.register.voters
         for node in voters.nodes:
-            if node != self._me and (
-                digest := await digest_at(self._peers, node, replica.repository, mine.version)
-            ):
+            if node == self._me:
+                continue
+            digest = await digest_at(self._peers, node, replica.repository, mine.version)
+            if digest:
                 held[digest] += 1
         if held[theirs.digest] == 0:
             return  # no voter confirms the digest that the peer reported earlier

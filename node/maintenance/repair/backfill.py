@@ -85,7 +85,8 @@ class Backfill:
                     await skipped.wait()
             skipped.clear()
             self._complete = False
-            pause_s = 0.0 if await self._round() else RETRY.after(pause_s)
+            finished = await self._round()
+            pause_s = 0.0 if finished else RETRY.after(pause_s)
             self._complete = self._replicas.open and not await self._any_left()
 
     async def _any_left(self) -> bool:
@@ -100,12 +101,13 @@ class Backfill:
         """Backfills every repository. Returns false if any repository needs a retry."""
         failed = 0
         after = ""
-        while self._replicas.open and (
-            page := await self._storage.journal.with_skipped(after, KEYS_PAGE)
-        ):
+        while self._replicas.open:
+            page = await self._storage.journal.with_skipped(after, KEYS_PAGE)
+            if not page:
+                break
             for repository in page:
-                # A recovery has abandoned this repository's history.
                 if self._cluster.catalog.is_abandoned(repository):
+                    # A recovery has abandoned this repository's history.
                     self._transfers.unfilled.pop(repository, None)
                     continue
                 if self._storage.fence.unrestored(repository):
@@ -118,7 +120,8 @@ class Backfill:
                 except HistoryRefused as error:
                     # On failure, the next round finds the repository again.
                     with suppress(NodeError):
-                        (await self._replicas.get(repository)).alarm(str(error), set_aside=True)
+                        replica = await self._replicas.get(repository)
+                        replica.alarm(str(error), set_aside=True)
                 except NodeError as error:
                     failed += 1
                     self._transfers.unfilled[repository] = None
@@ -151,24 +154,21 @@ async def fill(
             return  # the copy was deleted meanwhile
         (above,) = found
         version = above.change.base.version
-        voters = (
-            known[1]
-            if known and known[0] == version
-            else await voters_at(storage.journal, cluster, repository, version)
-        )
+        if known and known[0] == version:
+            voters = known[1]
+        else:
+            voters = await voters_at(storage.journal, cluster, repository, version)
+        count = min(len(skipped), HISTORY_PAGE)
         entries, voters = await _download(
-            env.signer,
-            cluster,
-            repository,
-            above.change.base,
-            min(len(skipped), HISTORY_PAGE),
-            voters,
+            env.signer, cluster, repository, above.change.base, count, voters
         )
+
         lowest = entries[0].change.base
         known = lowest.version, voters
         if lowest.version and lowest.version not in skipped:
             below = await journal.history(repository, lowest.version - 1, 1)
-            if below and (had := below[0].change.position) != lowest:
+            if below and below[0].change.position != lowest:
+                had = below[0].change.position
                 raise HistoryRefused(
                     f"history mismatch: the snapshot builds on {lowest}, but this node has {had}",
                     divergent=True,
@@ -207,9 +207,9 @@ async def _certified(signer: Signer, entries: list[HistoryEntry], voters: VoterS
     The digest chain already authenticates the changes, but audits need the certificates."""
     for number, entry in enumerate(reversed(entries), 1):
         voters = entry.change.voters_before(voters)
-        if entry.certificate is not None and (
-            reason := entry.certificate.flaw(voters, signer.verify_history)
-        ):
+        certificate = entry.certificate
+        reason = None if certificate is None else certificate.flaw(voters, signer.verify_history)
+        if reason:
             raise HistoryRefused(
                 f"the certificate of version {entry.change.position.version} is invalid: {reason}"
             )

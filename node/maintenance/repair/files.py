@@ -165,11 +165,9 @@ class FileRepair:
         from ``missing``. Used when many packs are missing, for example after a folder was lost.
         Peers in ``failed`` are skipped."""
         question = History(register.repository, since, HISTORY_PAGE)
-        for peer in (
-            peer
-            for peer in sources(self._config, self._peers, register)
-            if missing and peer not in failed
-        ):
+        for peer in sources(self._config, self._peers, register):
+            if not missing or peer in failed:
+                continue
             try:
                 page = await self._peers.request(peer, question, timeout_s=QUERY_TIMEOUT_S)
             except TransportError:
@@ -177,17 +175,16 @@ class FileRepair:
                 continue
             if not page.entries:
                 continue
-            right = (
-                inline
-                for inline in page.packs
-                if inline.sha256 in missing and matches(inline, missing[inline.sha256])
-            )
-            found = [(missing.pop(inline.sha256), inline) for inline in right]
+            found = []
+            for inline in page.packs:
+                if inline.sha256 in missing and matches(inline, missing[inline.sha256]):
+                    pack = missing.pop(inline.sha256)
+                    found.append((pack, inline))
             if found:
                 async with self._undeleted(register) as now:
-                    await self._storage.store.repairer.restore_small(
-                        register.name, [it for it in found if it[0].name in now.packs]
-                    )
+                    listed = [(pack, inline) for pack, inline in found if pack.name in now.packs]
+                    await self._storage.store.repairer.restore_small(register.name, listed)
+
             if not any(
                 pack.sha256 in missing for entry in page.entries for pack in entry.change.packs
             ):

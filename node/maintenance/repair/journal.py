@@ -59,14 +59,14 @@ class JournalRepair:
         await integrity.reindex()  # with a damaged index, rows seem to be missing
         damages = await self._checker.damages(repository)
         parts = {damage.part for damage in damages}
-        versions = {
-            d.version for d in damages if d.part in (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)
-        }
+        in_history = (DamagedPart.HISTORY, DamagedPart.CERTIFICATE)
+        versions = {damage.version for damage in damages if damage.part in in_history}
         await self._repair_history(repository, versions, actions)
         if parts & {DamagedPart.VALUE, DamagedPart.REFS}:
             await self._fill(repository)
             for _ in range(TRIES):
-                if await integrity.repair_value(await self._value(repository)):
+                register = await self._value(repository)
+                if await integrity.repair_value(register):
                     break
             actions.append("state and refs rebuilt from history")
         if DamagedPart.INDEX in parts:
@@ -92,21 +92,17 @@ class JournalRepair:
         Adjacent versions are fetched together, as one damaged block affects hundreds (K7)."""
         left = sorted(versions)
         while left:
-            count = sum(
-                version == left[-1] - number
-                for number, version in enumerate(reversed(left[-HISTORY_PAGE:]))
-            )
-            entries = await self._entries(
-                repository, await self._proved(repository, left[-1]), count
-            )
+            newest_first = reversed(left[-HISTORY_PAGE:])
+            adjacent = sum(version == left[-1] - back for back, version in enumerate(newest_first))
+            last = await self._proved(repository, left[-1])
+            entries = await self._entries(repository, last, adjacent)
             await asyncio.gather(
                 *map(self._storage.journal.integrity.repair_history, reversed(entries))
             )
-            which = (
-                f"version {left[-1]}"
-                if len(entries) == 1
-                else f"versions {left[-len(entries)]} to {left[-1]}"
-            )
+            if len(entries) == 1:
+                which = f"version {left[-1]}"
+            else:
+                which = f"versions {left[-len(entries)]} to {left[-1]}"
             actions.append(f"{which} of the history downloaded")
             del left[-len(entries) :]
 
@@ -116,7 +112,8 @@ class JournalRepair:
         for peer in history_sources(self._cluster, repository):
             with suppress(TransportError, HistoryRefused):
                 page = await history_up_to(self._cluster.peers, peer, repository, last, count)
-                voters, believed = in_force, list[HistoryEntry]()
+                voters = in_force
+                believed: list[HistoryEntry] = []
                 for entry in reversed(page):
                     voters = entry.change.voters_before(voters)
                     believed.insert(0, await self._believed(entry, voters))
@@ -163,19 +160,19 @@ class JournalRepair:
             try:
                 await journal.inline_pack(pack)
             except JournalDamaged:
-                if (
-                    register.exists
-                    and await store.checker.verify_pack(
-                        register.name, pack, self._checker.pace.spend
-                    )
-                    is None
-                ):
+                intact = False
+                if register.exists:
+                    spend = self._checker.pace.spend
+                    finding = await store.checker.verify_pack(register.name, pack, spend)
+                    intact = finding is None
+                if intact:
                     await journal.integrity.drop_pack(pack.sha256)
                     actions.append(
                         f"{pack.name} dropped from the journal, because the repository has it"
                     )
                 else:
-                    await journal.integrity.repair_pack(await self._small(register, pack))
+                    inline = await self._small(register, pack)
+                    await journal.integrity.repair_pack(inline)
                     actions.append(f"{pack.name} downloaded into the journal")
 
     async def _small(self, register: Register, pack: PackRef) -> InlinePack:

@@ -132,11 +132,8 @@ class LagDetector:
         if (seen.ahead or seen.missed) and not seen.following:
             seen.following = True
             self._tasks.spawn(self._follow(peer, seen, pong.sequence, page))
-        if (
-            seen.kept is not None
-            and seen.sequence > seen.kept
-            and self._clock.now() >= seen.keep_at
-        ):
+        unkept = seen.kept is not None and seen.sequence > seen.kept
+        if unkept and self._clock.now() >= seen.keep_at:
             seen.keep_at = self._clock.now() + KEEP_EVERY_S
             self._forget_caught_up()
             if not seen.missed and not self._late:
@@ -163,11 +160,13 @@ class LagDetector:
         try:
             if seen.kept is None:
                 bookmark = await self._followed.bookmark(peer)
-                seen.kept = seen.sequence = bookmark.sequence if bookmark[:2] == seen.epoch else 0
+                seen.sequence = bookmark.sequence if bookmark[:2] == seen.epoch else 0
+                seen.kept = seen.sequence
             await asyncio.sleep(GRACE_S)
             await asyncio.gather(
                 *(self._catch_up(peer, seen, summary) for summary in tuple(seen.missed.values()))
             )
+
             while True:
                 page = page or await self._peers.request(
                     peer, Summaries(seen.sequence), timeout_s=QUERY_TIMEOUT_S
@@ -175,12 +174,8 @@ class LagDetector:
                 if page.journal != seen.epoch[0] or page.sequence <= seen.sequence:
                     seen.ahead = None
                     return
-                await asyncio.gather(
-                    *(
-                        self._catch_up(peer, seen, each)
-                        for each in await self._lacking(page.summaries)
-                    )
-                )
+                lacking = await self._lacking(page.summaries)
+                await asyncio.gather(*(self._catch_up(peer, seen, each) for each in lacking))
                 seen.sequence = page.sequence
                 page = None
                 if seen.ahead and seen.ahead[0] <= seen.sequence:
@@ -208,33 +203,29 @@ class LagDetector:
                 unknown.append(summary)
             elif replica.applied < summary.position.version:
                 behind.append(summary)
-        return [*behind, *(await self._followed.lacking(unknown) if unknown else ())]
+        if unknown:
+            behind += await self._followed.lacking(unknown)
+        return behind
 
     async def _catch_up(self, peer: NodeId, seen: _Seen, summary: Summary) -> None:
         """Waits for the repository to catch up. Waiting limits a lagging node to one page of
         repositories at a time. After a timeout, the catch-up continues in the background. An
         unreadable repository does not block other repositories."""
         repository = summary.repository
+        version = summary.position.version
         since = seen.ahead[1] if seen.ahead else self._clock.now()
         try:
             replica = await self._replicas.get(repository)
-            if self._read_replicas.defers(replica) or replica.departed_after(
-                summary.position.version
-            ):
+            if self._read_replicas.defers(replica) or replica.departed_after(version):
                 seen.missed.pop(repository, None)
                 return
-            if (
-                replica.in_doubt
-                and summary.position.version == replica.register.position.version + 1
-            ):
+            if replica.in_doubt and version == replica.register.position.version + 1:
                 # The commit message is probably on its way.
-                await replica.wait_applied(summary.position.version, GRACE_S)
-            replica.catch_up(summary.position.version, (peer,), summary.position)
-            if (
-                not await replica.wait_applied(summary.position.version, PAGE_TIMEOUT_S)
-                and repository not in self._late
-            ):
-                self._late[repository] = summary.position.version, since
+                await replica.wait_applied(version, GRACE_S)
+            replica.catch_up(version, (peer,), summary.position)
+            caught_up = await replica.wait_applied(version, PAGE_TIMEOUT_S)
+            if not caught_up and repository not in self._late:
+                self._late[repository] = version, since
         except NotAMember:
             raise
         except Exception as error:

@@ -38,11 +38,13 @@ async def _scan_folder(
     if not name_allowed_at(name, storage.journal.levels.current.active) or storage.fence.restoring:
         return
     key = RepositoryName.parse(name).key
-    if not orphaned(name, (await storage.journal.load(key, config.voters)).register):
+    loaded = await storage.journal.load(key, config.voters)
+    if not orphaned(name, loaded.register):
         removed = await storage.store.cleanup.tidy(name, at_start=False)
         if removed:
             log.info("leftovers removed", repository=name, swept=dict(removed))
         return
+
     try:
         # If the repository has moved away, loading it deletes its folder.
         replica = await replicas.get(key)

@@ -87,7 +87,7 @@ class LfsReconciler:
                 pause_s = await self._compare_once()
                 self._trusted = True
             except NodeError as error:
-                # Reported elsewhere: journal damage by the scrub, disk failure by /health.
+                # The scrub reports damage to the journal, and /health reports a failed disk.
                 log.info("large files not looked at", reason=str(error))
                 pause_s = POLL_S
                 self._trusted = False
@@ -99,19 +99,21 @@ class LfsReconciler:
         self._storage.fence.check()
         identity = self._storage.journal.identity
         journal = f"{identity.journal} {identity.incarnation}"
-        prefixes = sorted(
-            await store.prefixes() | await self._storage.journal.integrity.file_prefixes()
-        )
+        on_disk = await store.prefixes()
+        in_journal = await self._storage.journal.integrity.file_prefixes()
+        prefixes = sorted(on_disk | in_journal)
         restoring = self._storage.fence.restoring > 0
         owned = bool(prefixes) and await store.owner() == journal
         self._ours |= owned or not prefixes
+
         beyond = young = 0
         for prefix in prefixes:
             left_out, waiting = await self._scan_prefix(prefix, restoring)
-            beyond = beyond + left_out
-            young = young + waiting
+            beyond += left_out
+            young += waiting
         if restoring:
             return RETRY.first_s
+
         if prefixes and not owned:
             await store.own(journal)
         self._storage.fence.check()
@@ -141,16 +143,20 @@ class LfsReconciler:
                 self._done(file)
             return {file.sha256 for file in (*listed, *found.accepted)}
 
-        older_s = (
-            0 if rescue else self._env.config.replaced_packs_keep_s if self._trusted else math.inf
-        )
-        # Keep all files, because a repository that still awaits its restore may need any of them.
         if restoring:
+            # Keep all files, because a repository that awaits its restore may need any of them.
             older_s = math.inf
             rescue = False
+        elif rescue:
+            older_s = 0
+        elif self._trusted:
+            older_s = self._env.config.replaced_packs_keep_s
+        else:
+            older_s = math.inf
         gone, young = await self._store.remove_others(prefix, named, older_s, rescue=rescue)
         if gone and rescue:
             log.warning("large files kept aside", count=gone)
+
         lacking = await self._store.lacking(listed)
         new = [file for file in lacking if file not in copies.wanted]
         if new and self._gaps.admits():
@@ -166,9 +172,7 @@ class LfsReconciler:
             await _set_or_later(copies.came, pause_s if copies.wanted else None)
             if not self._any.is_set():
                 copies.activity.set()
-            while fresh := list(
-                islice((file for file in copies.wanted if file not in copies.lost), FETCHES_PAGE)
-            ):
+            while fresh := self._untried():
                 await self._fetch(fresh)
                 pause_s = 0.0
             again = list(islice(copies.wanted, FETCHES_PAGE))
@@ -177,6 +181,12 @@ class LfsReconciler:
             pause_s = RETRY.after(pause_s)
             if self._beyond and len(copies.wanted) == len(copies.lost):
                 copies.activity.set()
+
+    def _untried(self) -> list[LargeFile]:
+        """Returns a page of the wanted files whose download has not failed."""
+        copies = self._copies
+        untried = (file for file in copies.wanted if file not in copies.lost)
+        return list(islice(untried, FETCHES_PAGE))
 
     async def _fetch(self, files: list[LargeFile]) -> None:
         lacking = await self._store.lacking(files)
@@ -211,9 +221,8 @@ class LfsReconciler:
             if turn != done and not self._storage.fence.refusal:
                 # These errors are reported elsewhere, as explained in ``compare``.
                 with suppress(NodeError):
-                    for file in (
-                        await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
-                    ).listed:
+                    named = await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
+                    for file in named.listed:
                         await self._read(file, self._slowly)
                     done = turn
             await asyncio.sleep(POLL_S)
@@ -229,19 +238,24 @@ class LfsReconciler:
         lacking = await self._store.lacking(files)
         if not lacking:
             return None
+
         copies.want(lacking)
-        lost = [file for file in lacking if await copies.fetch(file)]
+        lost = []
+        for file in lacking:
+            failure = await copies.fetch(file)
+            if failure:
+                lost.append(file)
         found = tuple(
             f"large file {file.sha256}: missing or damaged"
             for file in (lost or lacking)[:NAMED_MAX]
         )
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
-        problem = (
-            "large files were not fetched; if no node has them, "
-            "run git lfs push --all origin in a clone"
-            if lost
-            else ""
-        )
+        problem = ""
+        if lost:
+            problem = (
+                "large files were not fetched; if no node has them, "
+                "run git lfs push --all origin in a clone"
+            )
         return RepairReport(
             register.repository, found, actions, problem, found_at_ms, self._env.clock.wall_ms()
         )
@@ -250,8 +264,11 @@ class LfsReconciler:
         await asyncio.sleep(size_bytes / self._env.config.scrub_bytes_per_s)
 
     async def _read(self, file: LargeFile, spend: Spend) -> None:
+        if file.upload:
+            return
         with suppress(NodeError):  # a damaged copy is logged and queued for download
-            if not file.upload and (pieces := await self._copies.own(file, 0)) is not None:
+            pieces = await self._copies.own(file, 0)
+            if pieces is not None:
                 async with aclosing(pieces):
                     async for piece in pieces:
                         await spend(len(piece))

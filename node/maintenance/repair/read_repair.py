@@ -1,8 +1,10 @@
 """Handles damage encountered during a request. The repository is checked and repaired while the
 request waits.
 
-    before git reads a repository  ensure_intact()  compares the stat of its files; checks those that another program changed
-    git, or a read, failed         failed()         does the same, then checks packs named in the error, then everything
+    before git reads a repository  ensure_intact()  compares the stat of its files; checks those
+                                                    that another program changed
+    git, or a read, failed         failed()         does the same, then checks packs named in the
+                                                    error, then everything
     a client may have received     doubt()          checks everything, in the background
     broken data
 
@@ -75,11 +77,13 @@ Check = Callable[[], Awaitable[Examined]]
 
 _PACK = re.compile(f"pack-{OID_PATTERN}")
 _DISK = re.compile(
-    r"repository corruption|not a git repository|not appear to be a git repository|multi-pack-index|cannot be applied|"
+    r"repository corruption|not a git repository|not appear to be a git repository|"
+    r"multi-pack-index|cannot be applied|"
     r"Input/output error|Stale file handle|Permission denied"
 )
 _ABSENT = re.compile(
-    r"not receive expected object|unresolved delta|missing|not our ref|unable to|could not|bad object"
+    r"not receive expected object|unresolved delta|missing|not our ref|unable to|could not|"
+    r"bad object"
 )
 """Git errors that a client can also cause, by asking for objects that never existed. Git's
 remaining errors concern the pack or the request."""
@@ -104,7 +108,8 @@ class Pauses:
         pause."""
 
     def over(self, repository: RepoId) -> bool:
-        return self._clock.now() >= self._next.get(repository, (0.0, 0.0))[0]
+        until, _ = self._next.get(repository, (0.0, 0.0))
+        return self._clock.now() >= until
 
     def record_check(self, repository: RepoId, *, found: bool) -> None:
         """Records a check.
@@ -158,7 +163,8 @@ class ReadRepair:
     async def run(self) -> None:
         """Investigates signs of damage reported by other components. Runs until cancelled."""
         while True:
-            self.doubt(*await self._storage.damage_signs.pop())
+            register, sign = await self._storage.damage_signs.pop()
+            self.doubt(register, sign)
 
     async def close(self) -> None:
         self._closed = True
@@ -196,11 +202,8 @@ class ReadRepair:
                 return True
             pauses = self._pauses(said)
             if pauses is self._disk and self._worth_it(repository, pauses):
-                await asyncio.shield(
-                    self._running(
-                        (repository, pauses), partial(self._everything, register, said, pauses)
-                    )
-                )
+                check = partial(self._everything, register, said, pauses)
+                await asyncio.shield(self._running((repository, pauses), check))
             elif _ABSENT.search(said):
                 # Usually the object never existed, so the client does not wait for a full check.
                 self.doubt(register, said)
@@ -220,11 +223,8 @@ class ReadRepair:
     async def settled(self, repository: RepoId) -> None:
         """Waits briefly for a check started by ``doubt``, so that a client does not get the same
         broken response again."""
-        checks = [
-            check
-            for kind in (self._disk, self._client)
-            if (check := self._checks.get((repository, kind)))
-        ]
+        keys = ((repository, self._disk), (repository, self._client))
+        checks = [self._checks[key] for key in keys if key in self._checks]
         if checks:
             await asyncio.wait(checks, timeout=DOUBT_S)
 
@@ -261,12 +261,12 @@ class ReadRepair:
             before = self.repair_number(repository)
             suspicion = await self._compared(register)
             if not suspicion:
-                self._fresh_to[repository] = self._clock.now() + max(
-                    LATELY_S, suspicion.compared / FILES_PER_S
-                )
+                fresh_s = max(LATELY_S, suspicion.compared / FILES_PER_S)
+                self._fresh_to[repository] = self._clock.now() + fresh_s
                 return
             if self.repair_number(repository) != before:
                 continue  # a repair ran meanwhile, and may have fixed the suspect files
+
             check = self._running((repository, None), partial(self._touched, register, suspicion))
             if not suspicion.files:
                 await asyncio.wait([check], timeout=ROUTINE_S)
@@ -277,7 +277,8 @@ class ReadRepair:
                 return  # the check had no result; git will report any damage
             problem, damaged = examined
             if problem:
-                raise (BeingRepaired if damaged else ReadUnavailable)(f"{register.name} {problem}")
+                refusal = BeingRepaired if damaged else ReadUnavailable
+                raise refusal(f"{register.name} {problem}")
 
     async def _compared(self, register: Register) -> Suspicion:
         """Returns the result of a comparison that began after this call.
@@ -292,8 +293,7 @@ class ReadRepair:
             return comparisons.last
 
     async def _touched(self, register: Register, suspicion: Suspicion) -> Examined:
-        """Checks files that were modified by another program, and marks the undamaged ones as
-        trusted."""
+        """Checks files that another program has modified, and marks the intact ones as trusted."""
         if suspicion.files:
             files = sorted(suspicion.files)
             log.warning(
@@ -334,7 +334,7 @@ class ReadRepair:
             return f"cannot be read on this node: {error}", False
         if not findings:
             return "", False
-        # Another check also found damage, so recheck after its repair.
+        # If another check has also found damage, check again after its repair.
         while await self._scrub.repaired(repository):
             findings = await self._checker.quick_check(
                 repository, {each.pack.name for each in findings if each.pack}
@@ -342,10 +342,9 @@ class ReadRepair:
             if not findings:
                 return "", True
         report = await self._scrub.repair_findings(repository, findings)
-        return (
-            report.problem and f"is damaged on this node, and not repaired yet: {report.problem}",
-            True,
-        )
+        if report.problem:
+            return f"is damaged on this node, and not repaired yet: {report.problem}", True
+        return "", True
 
     def _running(
         self, key: tuple[RepoId, Pauses | None], check: Check

@@ -42,9 +42,7 @@ from node.ports.errors import (
 )
 from node.ports.object_checker import Finding
 from node.protocol.consensus.set_aside import Cause, SetAside
-from node.protocol.messages import (
-    Query,
-)
+from node.protocol.messages import Query
 from node.protocol.model.ids import RepoId
 from node.replica.alarms import Alarms
 from node.replica.parts import ClusterView, Environment, Storage
@@ -160,9 +158,10 @@ class Repair:
     ) -> RepairReport:
         clock = self._env.clock
         known = None if damages or findings else await self._replicas.aside(repository)
-        # Another repair has already returned the replica to service.
         if not (damages or findings or known):
+            # Another repair has already returned the replica to service.
             return RepairReport(repository, (), (), "", clock.wall_ms(), clock.wall_ms())
+
         seen = [
             *(f"journal: {damage.part.value}: {damage.detail}" for damage in damages),
             *map(str, findings),
@@ -173,6 +172,7 @@ class Repair:
         problem = ""
         log.error("damage found", repository=repository, found=found[:SHOWN_MAX], count=len(found))
         self._alarms.record(repository, f"damaged, being repaired: {found[0]}")
+
         running = _Running(asyncio.timeout(None), asyncio.Event())
         try:
             self._replicas.check()
@@ -180,11 +180,10 @@ class Repair:
                 self._under_way[repository] = running
                 await self._repair(repository, damages, findings, actions, known)
         except (NodeError, OSError) as error:
-            problem = (
-                "aborted for a rejoin"
-                if running.limit.expired()
-                else str(error) or type(error).__name__
-            )
+            if running.limit.expired():
+                problem = "aborted for a rejoin"
+            else:
+                problem = str(error) or type(error).__name__
             log.error("not repaired", repository=repository, reason=problem)
             self._alarms.record(repository, f"damaged, and not repaired yet: {problem}")
         else:
@@ -216,6 +215,7 @@ class Repair:
         durable = None
         with suppress(JournalDamaged):
             durable = (await self._storage.journal.load(repository, self._env.config.voters)).aside
+
         if any(finding.part == "objects" for finding in findings):
             return (
                 "it would be set aside permanently: every pack is intact, "
@@ -306,9 +306,9 @@ class Repair:
                     # that were being repaired.
                     unsure |= {pack.name for pack in packs}
                     lengths = True
-                lengths = lengths or bool(
-                    packs and await self._storage.store.checker.verify_presence(name, packs)
-                )  # the restored packs may have been lost again
+                if packs and not lengths:
+                    # The restored packs may have been lost again.
+                    lengths = bool(await self._storage.store.checker.verify_presence(name, packs))
                 findings = await self._checker.quick_check(repository, unsure, lengths=lengths)
                 if not findings:
                     async with self._checker.paused(repository) as register:
@@ -336,9 +336,9 @@ class Repair:
                     async for page in snapshot_pages(self._peers, register, peer)
                 ]
                 listed = {each.pack for page in pages for each in page.pack_list}
-                if (
-                    pages[0].outline and pages[0].outline.deleted_at_version > version
-                ) or damaged - listed:
+                outline = pages[0].outline
+                deleted = outline and outline.deleted_at_version > version
+                if deleted or damaged - listed:
                     return True
         return False
 
@@ -390,11 +390,10 @@ class Repair:
         for damage in journal.damages:
             if damage.repository in (repository, None):
                 journal.repaired(damage)
-        ended = (
-            {Cause.DAMAGED, Cause.INTERNAL_ERROR}
-            if known and known.cause is Cause.INTERNAL_ERROR
-            else {Cause.DAMAGED}
-        )
+
+        ended = {Cause.DAMAGED}
+        if known and known.cause is Cause.INTERNAL_ERROR:
+            ended.add(Cause.INTERNAL_ERROR)
         if loaded.aside and loaded.aside.cause not in ended:
             raise Unrepaired(
                 "the replica was repaired, but stays offline because it was set aside before: "
@@ -406,6 +405,7 @@ class Repair:
             raise Unrepaired(
                 f"the replica was repaired, but was set aside meanwhile: {left or replica.aside}"
             )
+
         actions.append("returned to service")
         for peer in sources(self._env.config, self._peers, replica.register):
             with suppress(TransportError):

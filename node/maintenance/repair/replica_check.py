@@ -32,8 +32,7 @@ After that, the repository is skipped."""
 
 
 class NotChecked(StorageError):
-    """The check has no result, for example because some committed changes are not on this disk
-    yet."""
+    """The check has no result, for example because committed changes are not on disk yet."""
 
 
 class GitLimitExceeded(NotChecked):
@@ -101,14 +100,15 @@ class ReplicaChecker:
             raise NotChecked(f"{repository} was deleted during the check")
         if not broken and not found:
             try:
-                wrong = await store.checker.verify_index(register.name) or (
-                    await store.checker.verify_objects(register.name) if fsck else None
-                )
+                wrong = await store.checker.verify_index(register.name)
+                if fsck and not wrong:
+                    wrong = await store.checker.verify_objects(register.name)
             except PermissionDenied:
                 raise
             except StorageError as error:
                 raise GitLimitExceeded(str(error)) from error
-            broken += [wrong] if wrong is not None else []
+            if wrong is not None:
+                broken.append(wrong)
             if fsck and not broken:
                 self._storage.dirty.walked(register)
         return [*found, *broken]
@@ -127,14 +127,15 @@ class ReplicaChecker:
         if lengths or packs is None or packs:
             found += await self._broken(register, _at_once, packs, lengths=lengths)
         index = await self._storage.store.checker.verify_index(register.name)
-        return [*found, *([index] if index is not None else [])]
+        return found if index is None else [*found, index]
 
     @asynccontextmanager
     async def paused(self, repository: RepoId) -> AsyncIterator[Register]:
         """Yields the on-disk register, and pauses the writing of changes until the context exits.
         Raises ``NotChecked``."""
         for _ in range(QUIET_TRIES):
-            async with (await self._replicas.get(repository)).paused() as register:
+            replica = await self._replicas.get(repository)
+            async with replica.paused() as register:
                 if register is not None:
                     yield register
                     return
@@ -151,7 +152,8 @@ class ReplicaChecker:
                 found = await self._storage.store.checker.verify_refs(loaded.register)
                 if self._replicas.peek(repository) is None:
                     return loaded.register, found
-        await (await self._replicas.get(repository)).write_out()
+        replica = await self._replicas.get(repository)
+        await replica.write_out()
         return await self._compared_refs(repository)
 
     async def _compared_refs(self, repository: RepoId) -> tuple[Register, list[Finding]]:
@@ -218,11 +220,9 @@ class ReplicaChecker:
         small = [
             pack for pack in packs if pack.size_bytes + pack.index_size_bytes <= TINY_PACK_BYTES_MAX
         ]
-        whole = (
-            await self._storage.store.checker.intact_packs(register.name, small)
-            if small
-            else frozenset()
-        )
+        if not small:
+            return list(packs)
+        whole = await self._storage.store.checker.intact_packs(register.name, small)
         if whole:
             await spend(sum(pack.size_bytes + pack.index_size_bytes for pack in whole))
         return [pack for pack in packs if pack not in whole]

@@ -113,7 +113,19 @@ class Scrub:
         self._requested = False
         """Whether an operator requested the running pass."""
         self._replicas = replicas
-        self._state = ScrubState(0, False, "", 0, 0, 0, 0, 0, 0, 0, ())
+        self._state = ScrubState(
+            run=0,
+            running=False,
+            repository="",
+            repositories=0,
+            bytes_read=0,
+            skipped=0,
+            begun_at_ms=0,
+            ended_at_ms=0,
+            found=0,
+            repaired=0,
+            reports=(),
+        )
         self._reports: deque[RepairReport] = deque(maxlen=REPORTS_MAX)
         self.checked_at_ms = env.clock.wall_ms()
         """When the scrub last made progress.
@@ -168,7 +180,8 @@ class Scrub:
         """Schedules a check of one repository or all.
         Returns the number of the next pass, which runs all scheduled checks."""
         if repository is None:
-            self._all_wanted, self._thorough_at = True, float("-inf")
+            self._all_wanted = True
+            self._thorough_at = float("-inf")
         else:
             self._wanted.add(repository)
         self._begun.set()
@@ -226,7 +239,7 @@ class Scrub:
 
     async def run(self) -> None:
         interval_s = self._env.config.scrub_interval_s
-        # So that nodes do not all scrub at once.
+        # The first pass starts at a random time, so that nodes do not all scrub at once.
         due_at = self._env.clock.now() + self._env.entropy.uniform(interval_s)
         await self._resume()
         while True:
@@ -234,11 +247,9 @@ class Scrub:
                 if not self._replicas.open:
                     pass  # a rejoining node relearns its data (R4)
                 elif self._all_wanted or self._env.clock.now() >= due_at:
-                    requested, self._all_wanted, due_at = (
-                        self._all_wanted,
-                        False,
-                        self._env.clock.now() + interval_s,
-                    )
+                    due_at = self._env.clock.now() + interval_s
+                    requested = self._all_wanted
+                    self._all_wanted = False
                     await self._pass(None, requested=requested)
                 elif self._has_unlocated_damage and not self._waits(_FILE):
                     await self._pass(None)
@@ -249,9 +260,8 @@ class Scrub:
             except Exception:
                 log.exception("scrub failed")  # an internal error ends this pass, not the scrub
             waiting = self._wanted or self._all_wanted or self._has_unlocated_damage
-            await self._pause(
-                self._begun, POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now())
-            )
+            pause_s = POLL_S if waiting else max(POLL_S, due_at - self._env.clock.now())
+            await self._pause(self._begun, pause_s)
 
     async def run_repairs(self) -> None:
         """Handles reported damage, replicas that are set aside, and earlier failures. This work
@@ -276,8 +286,7 @@ class Scrub:
         wake.clear()
 
     async def _resume(self) -> None:
-        """Checks the journal's file after an unclean shutdown, so that a damaged index is found
-        early."""
+        """Checks the journal's file after an unclean shutdown, to find a damaged index early."""
         try:
             if not self._storage.journal.integrity.untouched:
                 await self._file()
@@ -290,9 +299,8 @@ class Scrub:
         self._opened = False
         try:
             now = self._env.clock.now()
-            self._again |= dict.fromkeys(
-                await self._storage.journal.integrity.aside(Cause.DAMAGED), (now, RETRY.first_s)
-            )
+            damaged = await self._storage.journal.integrity.aside(Cause.DAMAGED)
+            self._again |= dict.fromkeys(damaged, (now, RETRY.first_s))
         except Exception as error:
             self._opened = True
             if not isinstance(error, StorageError):
@@ -360,6 +368,7 @@ class Scrub:
             or begun[0] != self._passed[0]
             or self._env.clock.now() >= self._thorough_at
         )
+
         whole = True
         try:
             changed = set() if thorough else await self._changed(self._passed[1])
@@ -368,21 +377,18 @@ class Scrub:
                     await self._counted(repository, fsck=thorough or repository in changed)
                 after = page[-1]
         except JournalDamaged as error:
-            # Cannot continue until the journal's file has been checked.
+            # The pass cannot continue until the journal's file has been checked.
             log.error("scrub interrupted", error=str(error))
             whole = False
-        if (
-            thorough
-            or not whole
-            or self._has_unlocated_damage
-            or self._state.skipped
-            or self._state.found > found
-        ):
+
+        troubled = self._state.skipped or self._state.found > found
+        if thorough or not whole or self._has_unlocated_damage or troubled:
             await self._file()
         if whole:
             self._passed = begun
         if whole and thorough and not self._all_wanted:
             self._thorough_at = self._env.clock.now() + THOROUGH_INTERVAL_S
+
         for damage in self._storage.journal.damages:
             if damage.repository is None:
                 # By now the pass has traced the damage to its repository.
@@ -431,14 +437,11 @@ class Scrub:
             self.denied(repository, error)
         except (NotChecked, StorageError) as error:
             log.warning("not scrubbed", repository=repository, reason=str(error))
-            # Each try reads the whole repository again, and git will probably fail again.
-            interval_s = self._env.config.scrub_interval_s
-            self._later(
-                repository,
-                Backoff(RETRY.first_s, interval_s)
-                if isinstance(error, GitLimitExceeded)
-                else RETRY,
-            )
+            backoff = RETRY
+            if isinstance(error, GitLimitExceeded):
+                # Each try reads the whole repository again, and git will probably fail again.
+                backoff = Backoff(RETRY.first_s, self._env.config.scrub_interval_s)
+            self._later(repository, backoff)
         except (NodeError, OSError):
             raise
         except Exception:
@@ -474,9 +477,8 @@ class Scrub:
     async def _large_files(self, repository: RepoId) -> None:
         """Verifies the repository's large files.
         The reconciler retries failed downloads by itself."""
-        report = await self._files.verify(
-            await self._checker.register(repository), self._checker.pace.spend
-        )
+        register = await self._checker.register(repository)
+        report = await self._files.verify(register, self._checker.pace.spend)
         if report:
             self._count(report)
 
@@ -492,7 +494,9 @@ class Scrub:
     def _count(self, report: RepairReport) -> None:
         self._reports.append(report)
         found = self._state.found + 1
-        repaired = self._state.repaired + (not report.problem)
+        repaired = self._state.repaired
+        if not report.problem:
+            repaired += 1
         self._state = replace(self._state, found=found, repaired=repaired)
 
     def _note(self, repository: RepoId, report: RepairReport) -> None:

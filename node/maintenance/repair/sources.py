@@ -58,9 +58,9 @@ async def voters_at(
     if current is not None and not current.number:
         return current
     while entries := await journal.history(repository, version, HISTORY_PAGE):
-        handover = next(filter(None, (entry.change.handover for entry in entries)), None)
-        if handover:
-            return handover.old
+        for entry in entries:
+            if entry.change.handover:
+                return entry.change.handover.old
         version += len(entries)
     return current or await _voters_of_peers(cluster, repository)
 
@@ -68,13 +68,12 @@ async def voters_at(
 async def _voters_of_peers(cluster: ClusterView, repository: RepoId) -> VoterSet:
     """Asks the peers for the voter set.
     If their answer is outdated, a repair may lose certificates, but never history."""
-    for peer in history_sources(cluster, repository) if cluster.nodes.from_list else ():
+    peers = history_sources(cluster, repository) if cluster.nodes.from_list else []
+    for peer in peers:
         with suppress(TransportError):
-            voters = (
-                await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
-            ).in_force
-            if voters:
-                return voters
+            status = await cluster.peers.request(peer, Query(repository), timeout_s=QUERY_TIMEOUT_S)
+            if status.in_force:
+                return status.in_force
     return await cluster.catalog.first_voters(repository) or cluster.nodes.founders
 
 
@@ -93,7 +92,6 @@ async def history_up_to(
 
 def matches(inline: InlinePack, pack: PackRef) -> bool:
     """Whether these bytes have the checksums of ``pack``."""
-    return (sha256(inline.pack).hexdigest(), sha256(inline.index).hexdigest()) == (
-        pack.sha256,
-        pack.index_sha256,
-    )
+    pack_matches = sha256(inline.pack).hexdigest() == pack.sha256
+    index_matches = sha256(inline.index).hexdigest() == pack.index_sha256
+    return pack_matches and index_matches
