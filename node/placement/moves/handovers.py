@@ -25,9 +25,10 @@ from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
 REQUEST_TIMEOUT_S = ANSWER_S + 10.0
-NEAR, ROUNDS_MAX = 8, 8
-"""Copying ends when the new voter is fewer than ``NEAR`` changes behind, or after ``ROUNDS_MAX``
-attempts."""
+NEAR = 8
+"""Copying ends when the new voter is fewer than this many changes behind."""
+ROUNDS_MAX = 8
+"""Copying also ends after this many attempts."""
 KEEP_S = 5.0
 """How long a copy is kept after being prepared for a handover.
 The handover must be proposed within this time."""
@@ -87,6 +88,7 @@ class Handovers:
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
             await self._copy_to(node, repository, new, urgent)
+
         request = Request(
             self._env.entropy.txn_id(),
             SYSTEM,
@@ -124,14 +126,8 @@ class Handovers:
                 raise NotMoved(
                     "cannot finish the move: the node list or the voters have changed meanwhile"
                 )
-            message = MakeCopy(
-                repository,
-                register.position,
-                holders,
-                size,
-                urgent,
-                await lost_here(self._storage, self._activity, register),
-            )
+            lost = await lost_here(self._storage, self._activity, register)
+            message = MakeCopy(repository, register.position, holders, size, urgent, lost)
             state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._replicas.get(repository)).register
             if state.copying:
@@ -165,23 +161,19 @@ class Handovers:
         kept = repository == ACCESS_REPOSITORY.key
         if self._env.config.me in voters.nodes:
             return False
-        question = CheckCopy(
-            repository,
-            register.position,
-            thorough=True,
-            lost=await lost_here(self._storage, self._activity, register),
+
+        lost = await lost_here(self._storage, self._activity, register)
+        question = CheckCopy(repository, register.position, thorough=True, lost=lost)
+        answers = await asyncio.gather(
+            *(self._lack(node, question, voters) for node in voters.nodes)
         )
-        lacks = [
-            each
-            for each in await asyncio.gather(
-                *(self._lack(node, question, voters) for node in voters.nodes)
-            )
-            if each
-        ]
-        if len(voters.nodes) - len(lacks) < (voters.majority if kept else len(voters.nodes)):
+        lacks = [answer for answer in answers if answer]
+        needed = voters.majority if kept else len(voters.nodes)
+        if len(voters.nodes) - len(lacks) < needed:
             raise NotMoved(f"the old copy cannot be deleted yet: {'; '.join(lacks)}")
         if kept:
             return True
+
         if self.in_use(repository) or replica.readers or replica.has_clients:
             return False
         dropped = await self._replicas.drop(repository, Moved(register.position, voters))
@@ -196,7 +188,8 @@ class Handovers:
             state = await self._cluster.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
             return str(error)
-        missing = state.missing or (
-            "" if state.voters == voters else "it knows a different voter set"
-        )
-        return missing and f"{node}: {missing}"
+        if state.missing:
+            return f"{node}: {state.missing}"
+        if state.voters != voters:
+            return f"{node}: it knows a different voter set"
+        return ""

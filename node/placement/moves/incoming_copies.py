@@ -56,20 +56,19 @@ class IncomingCopies:
     async def make(self, message: MakeCopy) -> CopyState:
         repository = message.repository
         self._activity.transfers.touch(repository)
-        if (task := self._copying.get(repository)) is None:
+        task = self._copying.get(repository)
+        if task is None:
             if len(self._copying) >= WAITING_MAX:
-                return _state(
-                    await self._replicas.get(repository), f"{WAITING_MAX} copies are already queued"
-                )
-            task = self._copying[repository] = self._tasks.spawn(self._copy(message))
+                replica = await self._replicas.get(repository)
+                return _state(replica, f"{WAITING_MAX} copies are already queued")
+            task = self._tasks.spawn(self._copy(message))
+            self._copying[repository] = task
             task.add_done_callback(lambda _: self._copying.pop(repository))
         await asyncio.wait([task], timeout=ANSWER_S)
         replica = await self._replicas.get(repository)
-        return (
-            _state(replica, task.result())
-            if task.done()
-            else _state(replica, "it is being copied", copying=True)
-        )
+        if task.done():
+            return _state(replica, task.result())
+        return _state(replica, "it is being copied", copying=True)
 
     async def check(self, sender: NodeId, message: CheckCopy) -> CopyState:
         """Reports whether this node's copy is complete.
@@ -95,13 +94,12 @@ class IncomingCopies:
         if not await replica.write_out():
             return "its files are not written yet"
         register = replica.disk_register
-        if register.exists and (
-            absent := await self._storage.store.checker.verify_presence(
-                register.name, register.needs(0).packs
-            )
-        ):
-            self._storage.damage_signs.add(register, absent[0].detail)
-            return absent[0].detail
+        if register.exists:
+            packs = register.needs(0).packs
+            absent = await self._storage.store.checker.verify_presence(register.name, packs)
+            if absent:
+                self._storage.damage_signs.add(register, absent[0].detail)
+                return absent[0].detail
         accepted = replica.voter.record.in_doubt
         return "another handover is in doubt" if accepted and accepted.handover else ""
 
@@ -112,11 +110,11 @@ class IncomingCopies:
         async with self._turns:
             try:
                 replica = await self._replicas.get(repository)
-                if not replica.has_copy and (refusal := self._no_room(message)):
+                refusal = "" if replica.has_copy else self._no_room(message)
+                if refusal:
                     return refusal
-                transfers.incoming[repository] = incoming = Incoming(
-                    lambda: replica.register, message.holders
-                )
+                incoming = Incoming(lambda: replica.register, message.holders)
+                transfers.incoming[repository] = incoming
                 replica.readers += 1
                 try:
                     return await self._download(replica, message, incoming)
@@ -147,25 +145,29 @@ class IncomingCopies:
         pause_s = POLL.first_s
         while missing := await shortfall(self._storage, replica, version, message.lost):
             if replica.applied >= version:
-                for file in await lacking_files(
-                    self._storage.store, replica.register, message.lost
-                ):
-                    if await self._storage.store.files.lacking([file]) and (
-                        problem := await self._activity.files.fetch(file)
-                    ):
-                        return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
-            if progress != (reached := (missing, replica.applied, incoming.received_bytes)):
+                problem = await self._download_files(replica, message.lost)
+                if problem:
+                    return problem
+            reached = (missing, replica.applied, incoming.received_bytes)
+            if progress != reached:
                 progress = reached
                 progress_at = self._env.clock.now()
             if replica.aside or self._env.clock.now() - progress_at > STALL_S:
                 return missing
             await asyncio.sleep(pause_s)
             pause_s = POLL.after(pause_s)
-        return (
-            ""
-            if await self._copy_cursors(message.repository, message.holders)
-            else "it lacks the webhook delivery cursors"
-        )
+
+        has_cursors = await self._copy_cursors(message.repository, message.holders)
+        return "" if has_cursors else "it lacks the webhook delivery cursors"
+
+    async def _download_files(self, replica: ReplicaHost, lost: Lost) -> str:
+        """Fetches the missing large files. Returns the first failure, or an empty string."""
+        for file in await lacking_files(self._storage.store, replica.register, lost):
+            if await self._storage.store.files.lacking([file]):
+                problem = await self._activity.files.fetch(file)
+                if problem:
+                    return f"large file {file.sha256[:10]} cannot be downloaded ({problem})"
+        return ""
 
 
 def _state(replica: ReplicaHost, missing: str, *, copying: bool = False) -> CopyState:

@@ -48,10 +48,8 @@ def next_step(
     if 2 * len(present & live) <= len(present):
         return None
     if coming and len(present) < len(wanted) and (not leaving or leaving[0] in live):
-        return NextVoters(
-            present.union(coming[: 2 if len(present) == 1 and len(wanted) > 2 else 1]),
-            Urgency.REPAIR,
-        )
+        count = 2 if len(present) == 1 and len(wanted) > 2 else 1
+        return NextVoters(present.union(coming[:count]), Urgency.REPAIR)
     if not leaving:
         return None
     staying = present - {leaving[0]}

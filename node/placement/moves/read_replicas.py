@@ -61,9 +61,8 @@ class ReadReplicas:
         # Add the entry first, so that an announcement during the query removes it.
         self.uncreated[repository] = None
         try:
-            found = (await self._cluster.locator.find_all((repository,), sizes=True)).get(
-                repository
-            )
+            locations = await self._cluster.locator.find_all((repository,), sizes=True)
+            found = locations.get(repository)
             if found is None:
                 raise NotMoved("cannot copy the repository: none of its voters answers")
         except BaseException:
@@ -76,8 +75,9 @@ class ReadReplicas:
             self._cluster.locator.ranked(repository, found.voters.others(self._config.me))
         )
         message = MakeCopy(repository, found.position, holders, found.size_bytes, urgent=False)
-        while (state := await self._copies.make(message)).copying:
-            pass
+        state = await self._copies.make(message)
+        while state.copying:
+            state = await self._copies.make(message)
         if state.missing:
             raise NotMoved(f"{self._config.me}: {state.missing}")
         # Fetch changes made meanwhile.

@@ -46,12 +46,14 @@ REST_SHARE = 20
 UNPACED_S = 0.5
 """A pass that has found no work after this long pauses after each page, so that scanning a long
 list does not slow clients."""
-BALANCE_REST_SHARE, BALANCE_REST_S_MAX = 10, 5.0
-"""While clients write, an optional move is followed by a pause this many times as long, but at most
-this many seconds."""
-STEP_IN_S, OPTIONAL_STEP_IN_S = 60.0, 600.0
+BALANCE_REST_SHARE = 10
+"""While clients write, an optional move is followed by a pause this many times as long."""
+BALANCE_REST_S_MAX = 5.0
+STEP_IN_S = 60.0
 """How long a voter waits before taking over a move from a higher-ranked voter, which may just be
 pausing between moves."""
+OPTIONAL_STEP_IN_S = 600.0
+"""Replaces ``STEP_IN_S`` for an optional move."""
 RETRY = Backoff(1.0, 60.0)
 COPIES_MIN = 3
 """The minimum size of a voter set while a node is marked as gone.
@@ -86,7 +88,7 @@ class _View:
         nodes = cluster.nodes
         peers = cluster.peers
         self.version = nodes.version
-        self.live = peers.others - peers.heartbeats.unanswering | {config.me}
+        self.live = (peers.others - peers.heartbeats.unanswering) | {config.me}
         self.states = {node: record.state for node, record in nodes.current.nodes.items()}
         self._voters = nodes.replicas
         self._copies = nodes.copies
@@ -164,7 +166,8 @@ class Rebalancer:
         self._transfers.changed.set()
 
     async def leave(self, reason: str) -> None:
-        self._queue, self._transfers.progress = [], Progress()
+        self._queue = []
+        self._transfers.progress = Progress()
 
     def on_nodes_changed(self) -> None:
         self._listed_at = self._env.clock.now()
@@ -205,6 +208,7 @@ class Rebalancer:
         compared = True
         if comparing:
             self._compare_at = self._env.clock.now() + RETRY.longest_s
+
         async for page in self._pages(view):
             began_at = self._env.clock.now()
             for held in page:
@@ -224,6 +228,7 @@ class Rebalancer:
             if comparing and tally.read_replicas:
                 compared &= await self._read_replicas.compare(tally.read_replicas)
             tally.read_replicas.clear()
+
         self._replicas.check()
         if comparing and compared and self._compare_at:
             self._compare_at = self._env.clock.now() + IDLE_PASS_S
@@ -253,26 +258,29 @@ class Rebalancer:
         one_region = len(self._cluster.nodes.regions) == 1
         # List uncreated repositories first, so that one created during the scan is not missed.
         if one_region:
-            async for first, ids in catalog.by_first_voters(
+            at_risk = catalog.by_first_voters(
                 lambda each: me in each.nodes and view.are_at_risk(each)
-            ):
-                yield [
-                    Held(repository, ORIGIN, first, False)
-                    for repository in await journal.without_history(ids)
-                ]
+            )
+            async for first, ids in at_risk:
+                uncreated = await journal.without_history(ids)
+                yield [Held(repository, ORIGIN, first, False) for repository in uncreated]
+
         while True:
             rows = {each.repository: each for each in await journal.held(after, PAGE)}
             listed = [] if one_region else catalog.ids(after, PAGE)
-            last = min((max(keys) for keys in (rows, listed) if len(keys) == PAGE), default=None)
+            full_pages = [keys for keys in (rows, listed) if len(keys) == PAGE]
+            last = min((max(keys) for keys in full_pages), default=None)
             page = [each for each in rows.values() if each.position.version]
             for repository in listed:
                 row = rows.get(repository)
-                if (row and row.position.version) or (listing := catalog.get(repository)) is None:
+                if row and row.position.version:
+                    continue
+                listing = catalog.get(repository)
+                if listing is None:
                     continue
                 voters = row.voters if row else None
-                if (not voters and me in listing.voters.nodes) or me in catalog.read_replicas(
-                    repository
-                ):
+                is_first_voter = not voters and me in listing.voters.nodes
+                if is_first_voter or me in catalog.read_replicas(repository):
                     page.append(Held(repository, ORIGIN, voters or listing.voters, False))
             yield [each for each in page if last is None or each.repository <= last]
             if last is None:
@@ -291,21 +299,26 @@ class Rebalancer:
         if me not in voters.nodes and self._cluster.catalog.keeps_read_replica(repository):
             self._inspect_read_replica(held, job._replace(urgency=Urgency.BALANCE), tally)
             return
+
         counts["copies"] += 1
         counts["outgoing"] += me not in wanted
         if me not in voters.nodes:
             if me not in wanted:
-                self._plan(job, self._env.clock.now() + PASS_S * self._in_use(repository), tally)
+                due_at = self._env.clock.now()
+                if self._in_use(repository):
+                    due_at += PASS_S
+                self._plan(job, due_at, tally)
             return
+
         live = self._cluster.locator.ranked(family, view.live.intersection(voters.nodes))
         if held.exists:
             counts["voting"] += repository != ACCESS_REPOSITORY.key
             counts["without_quorum"] += len(live) < self._cluster.nodes.quorum(repository, voters)
-            counts["under_replicated"] += live[0] == me and len(live) < view.least(
-                repository, len(wanted)
-            )
+            too_few = live[0] == me and len(live) < view.least(repository, len(wanted))
+            counts["under_replicated"] += too_few
         if live[0] == me:
             tally.incoming.update(node for node in wanted if node not in voters.nodes)
+
         rank = live.index(me)
         step = view.step(repository, voters, wanted)
         if step:
@@ -363,6 +376,7 @@ class Rebalancer:
                     async with asyncio.timeout(min(pause_s, PASS_S) if paused else None):
                         await self._queued.wait()
                 continue
+
             self._queue.remove(job)
             self._working.add(job.family)
             began_at = clock.now()
@@ -389,9 +403,10 @@ class Rebalancer:
         if replica.votes:
             voters = (await self.handovers.current(repository)).voters
             view = _View(self._env.config, self._cluster)
-            if self._env.config.me in voters.nodes and (
-                step := view.step(repository, voters, self._cluster.catalog.wanted(repository))
-            ):
+            if self._env.config.me not in voters.nodes:
+                return
+            step = view.step(repository, voters, self._cluster.catalog.wanted(repository))
+            if step:
                 new = voters.successor(step.nodes, view.version)
                 await self.handovers.hand_over(
                     repository, voters, new, urgent=step.urgency is not Urgency.BALANCE
@@ -399,11 +414,12 @@ class Rebalancer:
         elif self._cluster.catalog.keeps_read_replica(repository):
             if not replica.has_copy:
                 await self._read_replicas.copy(repository)
-        elif replica.has_copy and self._env.config.me not in self._cluster.catalog.wanted(
-            repository
-        ):
+        elif replica.has_copy:
+            if self._env.config.me in self._cluster.catalog.wanted(repository):
+                return
             voters = replica.voters
-            if await self.handovers.release(repository) and repository == ACCESS_REPOSITORY.key:
+            released = await self.handovers.release(repository)
+            if released and repository == ACCESS_REPOSITORY.key:
                 self._access_released = voters
 
     def _failed(self, repository: RepoId, error: Exception) -> None:
