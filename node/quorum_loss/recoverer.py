@@ -130,32 +130,44 @@ class RecoveryService:
                     f"a majority of its voters answers ({answering}){hint}"
                 )
             stored = await self._frozen(actor, stored, listing, accept_loss)
-        if accept_loss and (first := await self._survey.prerequisite(stored)):
+
+        first = await self._survey.prerequisite(stored) if accept_loss else None
+        if first:
             raise RecoveryRefused(
                 f"{first.reference} must be recovered first: {recover_command(first)}"
             )
         if listing.state not in ("live", "trash", "outpost"):
             nothing = Register(repository, listing.voters)
-            return await self._give_up(
-                _Job(
-                    actor, accept_loss, stored, listing, nothing, frozenset(), _empty_report(stored)
-                )
+            job = _Job(
+                actor=actor,
+                accept_loss=accept_loss,
+                stored=stored,
+                listing=listing,
+                source=nothing,
+                missing=frozenset(),
+                report=_empty_report(stored),
             )
+            return await self._give_up(job)
+
         if stored.has_majority and stored.source is None:
             raise RecoveryRefused(
                 "no reachable node has a usable copy of the repository; try again"
             )
         successor = None if stored.source else await self._survey.best_successor(repository)
-        if stored.source is None and successor is None and (holder := stored.rolled_back):
+        holder = stored.rolled_back
+        if stored.source is None and successor is None and holder:
             raise RecoveryRefused(
                 f"{holder} still has an old copy; to use it, run: "
                 f"{self._survey.rejoin_command(holder)}"
             )
+
         job = await self._job(actor, accept_loss, stored, listing, successor)
         if successor and successor.has_majority:
             return await self._continue(job, successor.id)
-        if listing.state == "outpost" and not successor and (report := await self._salvage(job)):
-            return report
+        if listing.state == "outpost" and not successor:
+            report = await self._salvage(job)
+            if report:
+                return report
         # Outposts need a home repository, even if it is empty (H11).
         if not (job.source.exists or listing.outposts):
             self._check_drained(stored)
@@ -218,6 +230,7 @@ class RecoveryService:
             raise RecoveryRefused(
                 f"cannot recover the repository while it still accepts pushes; {way}"
             )
+
         if accept_loss and not self._survey.successors(stored.id):
             # Webhooks ignore this label.
             label = Label(self._catalog.version, Event("erased", listing.name, listing.name).text)
@@ -241,20 +254,21 @@ class RecoveryService:
     def _is_frozen(self, access: AccessState, listing: Listing) -> bool:
         """Whether the repository refuses all pushes.
         A cluster with open access ignores the archived flag."""
-        return listing.state == "trash" or (
-            not self._access.open and access.named(listing.key).archived
-        )
+        if listing.state == "trash":
+            return True
+        return not self._access.open and access.named(listing.key).archived
 
     def _namesakes(self, repository: RepoId) -> str:
-        """Lists the earlier repositories with this name, because the operator may have meant one of
-        them."""
+        """Lists the earlier repositories with this name, which the operator may have meant."""
         lists = self._catalog.lists
         found = []
         listing = lists.get(repository)
         for _ in range(NAMESAKES_SHOWN):
-            if listing is None or (listing := lists.get(earlier := listing.follows)) is None:
+            if listing is None:
                 break
-            if listing.state != "abandoned":
+            earlier = listing.follows
+            listing = lists.get(earlier)
+            if listing is not None and listing.state != "abandoned":
                 found.append(reference_in(lists, earlier))
         return f"; its name was used before by {', '.join(found)}" if found else ""
 
@@ -272,13 +286,13 @@ class RecoveryService:
         report = _empty_report(stored)
         if holder.source is None or (successor and successor.has_majority):
             return _Job(
-                actor,
-                accept_loss,
-                stored,
-                listing,
-                Register(stored.id, VoterSet(stored.voters)),
-                frozenset(),
-                report,
+                actor=actor,
+                accept_loss=accept_loss,
+                stored=stored,
+                listing=listing,
+                source=Register(stored.id, VoterSet(stored.voters)),
+                missing=frozenset(),
+                report=report,
             )
         own = next((each for each in holder.copies if each.node == self._env.config.me), None)
         if own and own.set_aside:
@@ -290,19 +304,25 @@ class RecoveryService:
                 f"{holder.source} has a newer copy, at version {holder.version}: "
                 f"use --from {holder.source}"
             )
+
         replica = await self._replicas.get(holder.id)
         source = replica.register
         doubt = replica.voter.record.in_doubt
         missing = await self._store.files.lacking(
             [each.file for each in source.files.values() if not each.file.upload]
         )
-        in_doubt = tuple(
-            update.ref
-            for request in (doubt.requests if doubt else ())
-            for update in request.updates
-        )
+        requests = doubt.requests if doubt else ()
+        in_doubt = tuple(update.ref for request in requests for update in request.updates)
         report = replace(report, refs_in_doubt=in_doubt[:REFS_SHOWN], missing_files=len(missing))
-        return _Job(actor, accept_loss, stored, listing, source, frozenset(missing), report)
+        return _Job(
+            actor=actor,
+            accept_loss=accept_loss,
+            stored=stored,
+            listing=listing,
+            source=source,
+            missing=frozenset(missing),
+            report=report,
+        )
 
     # ------------------------------------------------------------ the three outcomes
 
@@ -325,11 +345,11 @@ class RecoveryService:
         new_id = made or edits.successor_id(
             old_id, f"{self._env.config.me} {job.source.position.digest}"
         )
-        name = (
-            f"{stored.name.partition('/')[0]}/{new_id.partition('/')[2]}"
-            if stored.home_id
-            else stored.name
-        )
+        name = stored.name
+        if stored.home_id:
+            owner, _, _ = stored.name.partition("/")
+            _, _, short_id = new_id.partition("/")
+            name = f"{owner}/{short_id}"
         refs = len(await offloaded(job.source.refs, lambda: visible(job.source.refs)))
         report = replace(job.report, new_id=new_id, refs=refs, kept_in=name)
         if job.accept_loss:
@@ -362,6 +382,7 @@ class RecoveryService:
         report = replace(job.report, refs=unsent, kept_in=stored.name if unsent else "")
         if unsent and self._survey.successors(stored.id):
             return None
+
         replica = await self._replicas.get(stored.home_id)
         if not (
             replica.has_copy or replica.votes or self._catalog.keeps_read_replica(stored.home_id)
@@ -379,10 +400,10 @@ class RecoveryService:
         )
         salvage = Salvage(self._store, self._carrier, stored.region, outpost, home)
         with suppress(PackRefused):
-            kept = await salvage.keep_unsent() + await salvage.keep_forgotten()
-            return await self._give_up(
-                replace(job, report=replace(report, refs=kept, kept_in=stored.name if kept else ""))
-            )
+            kept = await salvage.keep_unsent()
+            kept += await salvage.keep_forgotten()
+            report = replace(report, refs=kept, kept_in=stored.name if kept else "")
+            return await self._give_up(replace(job, report=report))
         return None
 
     async def _finish(

@@ -89,9 +89,8 @@ class Successors:
 
     async def is_replicated(self, new_id: RepoId) -> bool:
         """Whether the new repository has as many voters as placement requires."""
-        return len((await self._locator.find(new_id)).voters.nodes) >= len(
-            self._catalog.wanted(new_id)
-        )
+        location = await self._locator.find(new_id)
+        return len(location.voters.nodes) >= len(self._catalog.wanted(new_id))
 
     async def _fill(
         self, actor: str, old: Register, new_id: RepoId, missing: Collection[LargeFile]
@@ -121,25 +120,27 @@ class Successors:
                 head=old.head if old.exists else None,
                 object_format=old.chosen_format or UNSET,
             )
+
         files = [
             each.file
             for name, each in old.files.items()
             if name not in new.files and each.file not in missing
         ]
         for first in range(0, len(files), FILES_PER_REQUEST_MAX):
-            await submit(
-                ChangeKind.UPLOAD,
-                lfs=LfsUpdate(adds=tuple(files[first : first + FILES_PER_REQUEST_MAX])),
-            )
+            batch = tuple(files[first : first + FILES_PER_REQUEST_MAX])
+            await submit(ChangeKind.UPLOAD, lfs=LfsUpdate(adds=batch))
         wanted = (*visible(old.refs), *filter(is_metadata, old.refs))
         refs = sorted(
             (ref for ref in wanted if ref not in new.refs), key=lambda ref: ref == old.head
         )
         if not refs:
             return
+
         packs = tuple(pack for pack in old.needs(0).packs if pack.name not in new.packs)
-        await (await self._replicas.get(old.repository)).write_out()
-        problem = await replica.packs.stage(await replica.packs.link(packs, old.repository), ())
+        original = await self._replicas.get(old.repository)
+        await original.write_out()
+        unlinked = await replica.packs.link(packs, old.repository)
+        problem = await replica.packs.stage(unlinked, ())
         if problem:
             raise RecoveryRefused(f"the copy on {self._env.config.me} is incomplete: {problem}")
         while len(packs) > PACKS_PER_REQUEST_MAX:

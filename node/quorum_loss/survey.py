@@ -127,12 +127,15 @@ class Survey:
         known = [
             status.in_force for status in statuses.values() if isinstance(status.in_force, VoterSet)
         ]
-        known += filter(None, [self._cluster.locator.known.get(repository)])
+        located = self._cluster.locator.known.get(repository)
+        if located:
+            known.append(located)
         voters = max(
             known,
             key=lambda each: each.number,
             default=listing.voters if listing else self._catalog.founders,
         )
+
         answers = {node: statuses[node] for node in voters.nodes if node in statuses}
         answering = tuple(
             node
@@ -144,6 +147,7 @@ class Survey:
         old_version, old_holder = max(
             ((each.old_version or 0, node) for node, each in answers.items()), default=(0, None)
         )
+
         is_outpost = listing is not None and bool(listing.outpost_of)
         return Stored(
             id=repository,
@@ -176,34 +180,25 @@ class Survey:
                         node, Query(repository), timeout_s=ANSWER_S
                     )
                 elif self._storage.fence.unrestored(repository):
-                    statuses[node] = await RejoinSource(
-                        self._storage, self._cluster, self._replicas
-                    ).abstain(repository)
+                    source = RejoinSource(self._storage, self._cluster, self._replicas)
+                    statuses[node] = await source.abstain(repository)
                 else:
                     statuses[node] = (await self._replicas.get(repository)).status()
 
         skipped = frozenset() if silent_too else self._cluster.peers.heartbeats.unanswering
-        await asyncio.gather(
-            *(
-                query(node)
-                for node in (self._config.me, *self._cluster.nodes.others)
-                if node not in skipped
-            )
-        )
+        nodes = (self._config.me, *self._cluster.nodes.others)
+        await asyncio.gather(*(query(node) for node in nodes if node not in skipped))
         return statuses
 
     def successors(self, repository: RepoId) -> list[RepoId]:
         """The complete copies of this repository created by unfinished recoveries."""
         catalog = self._catalog
-        listings = (
-            (each, catalog.get(each))
-            for each in catalog.ids(successor_prefix(repository), EXAMINED_MAX)
-        )
-        return [
-            key
-            for key, each in listings
-            if each and (each.state, each.follows) == ("recovering", repository)
-        ]
+        found = []
+        for key in catalog.ids(successor_prefix(repository), EXAMINED_MAX):
+            listing = catalog.get(key)
+            if listing and listing.state == "recovering" and listing.follows == repository:
+                found.append(key)
+        return found
 
     async def best_successor(self, repository: RepoId) -> Stored | None:
         """Returns the best copy made by an unfinished recovery.
@@ -250,12 +245,17 @@ class Survey:
     async def _with_commands(self, stored: Stored) -> Stored:
         if stored.has_majority or stored.state == "abandoned" or stored.id == ACCESS_REPOSITORY.key:
             return stored
-        if stored.source is None and (successor := await self.best_successor(stored.id)):
-            stored = replace(stored, source=successor.source)
+        if stored.source is None:
+            successor = await self.best_successor(stored.id)
+            if successor:
+                stored = replace(stored, source=successor.source)
         if stored.source is None and stored.rolled_back:
             return replace(stored, commands=(self.rejoin_command(stored.rolled_back),))
         first = await self.prerequisite(stored)
-        commands = [*(await self._with_commands(first)).commands] if first else []
+        commands: list[str] = []
+        if first:
+            first = await self._with_commands(first)
+            commands += first.commands
         if stored.state in ("live", "trash"):
             commands += (f"gitquorum node drain {node}" for node in self.undrained(stored))
         return replace(stored, commands=(*commands, recover_command(stored)))
