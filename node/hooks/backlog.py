@@ -18,9 +18,10 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
 AT_ONCE = 4
-PAUSE_S, PAUSE_S_MAX = 1.0, 600.0
-"""Bounds on the pause between events.
-The minimum also follows a success, to slow a receiver that pushes on every event."""
+PAUSE_S = 1.0
+"""The shortest pause between events.
+It also follows a success, to slow a receiver that pushes on every event."""
+PAUSE_S_MAX = 600.0
 PAUSE_SHARE = 1 / 30
 
 
@@ -38,9 +39,8 @@ class Failing:
 
     @property
     def again_at(self) -> float:
-        return self.last_at + min(
-            PAUSE_S_MAX, max(PAUSE_S, PAUSE_SHARE * (self.last_at - self.first_at))
-        )
+        pause_s = PAUSE_SHARE * (self.last_at - self.first_at)
+        return self.last_at + min(PAUSE_S_MAX, max(PAUSE_S, pause_s))
 
 
 @dataclass(slots=True, weakref_slot=True)
@@ -124,10 +124,10 @@ class Backlog:
         queue."""
         first = self._cursor if len(self.waiting) > max(limit, self._cursor) else 0
         page = dict(islice(self.waiting.items(), first, first + limit))
-        for repository in [
-            repository for repository, waiting in page.items() if waiting.copy.has_left
-        ]:
-            del self.waiting[repository], page[repository]
+        moved = [repository for repository, waiting in page.items() if waiting.copy.has_left]
+        for repository in moved:
+            del self.waiting[repository]
+            del page[repository]
             if repository == self._troubled:
                 self.trouble = ""
         self._cursor = first + len(page)
@@ -145,19 +145,20 @@ class Backlog:
         if away and (self.sending or now < away.last_at + PAUSE_S):
             return []
         paused = away is not None and now < away.again_at
-        found = [
-            (waiting.failing.last_at if waiting.failing else -inf, repository, waiting.version)
-            for repository in page
-            if (waiting := self.waiting.get(repository))
-            if waiting.failing is None or (not paused and now >= waiting.failing.again_at)
-            if repository not in self._resting
-            and repository not in self.sending
-            and mine(repository, waiting.copy.voters)
-        ]
-        return [
-            (repository, version)
-            for _, repository, version in sorted(found, key=lambda each: each[0])
-        ]
+
+        found = []
+        for repository in page:
+            waiting = self.waiting.get(repository)
+            if not waiting or repository in self._resting or repository in self.sending:
+                continue
+            failing = waiting.failing
+            if failing and (paused or now < failing.again_at):
+                continue
+            if mine(repository, waiting.copy.voters):
+                failed_at = failing.last_at if failing else -inf
+                found.append((failed_at, repository, waiting.version))
+        found.sort(key=lambda each: each[0])
+        return [(repository, version) for _, repository, version in found]
 
     def next_turn(self) -> tuple[RepoId, int] | None:
         """Returns the next event to send.

@@ -25,9 +25,10 @@ Avoids blocking the event loop."""
 ROTATED_MAX = 250
 """The maximum number of backlogs that each of the two rotations examines per round."""
 RECENT_S = 10.0
-COUNTED_MAX, COUNTED_TOTAL_MAX = 100, 10_000
-"""When hooks are listed, at most this many repositories with pending events are counted: per hook,
-and in total."""
+COUNTED_MAX = 100
+"""When hooks are listed, at most this many repositories with pending events count for each."""
+COUNTED_TOTAL_MAX = 10_000
+"""The same limit for all listed hooks together."""
 
 Value = TypeVar("Value")
 
@@ -62,11 +63,9 @@ class Backlogs:
             return None
         if copy is None:
             copy = self._copies[repository] = Copy(voters, frozenset(), sequence)
-        copy.voters, copy.holders, copy.sequence = (
-            voters,
-            copy.holders.union(voters.nodes),
-            sequence,
-        )
+        copy.voters = voters
+        copy.holders = copy.holders.union(voters.nodes)
+        copy.sequence = sequence
         return copy
 
     def moved(
@@ -89,10 +88,13 @@ class Backlogs:
         for hook_id in recent:
             if self._recent[hook_id] <= now:
                 del self._recent[hook_id]
+
         busy = []
-        for backlog in filter(
-            None, map(self._all.get, dict.fromkeys((*recent, *_rotated(self._all))))
-        ):
+        in_turn = _rotated(self._all)
+        for hook_id in dict.fromkeys((*recent, *in_turn)):
+            backlog = self._all.get(hook_id)
+            if backlog is None:
+                continue
             hook = hook_of(access, backlog.id)
             if backlog.is_idle(now) or (hook is None and not access.unreadable):
                 del self._all[backlog.id]
@@ -100,11 +102,13 @@ class Backlogs:
             elif hook and backlog.waiting:
                 backlog.hook = hook
                 busy.append(backlog)
-        return {
-            backlog: page
-            for backlog in busy
-            if (page := backlog.next_page(EXAMINED_MAX // len(busy)))
-        }
+
+        pages = {}
+        for backlog in busy:
+            page = backlog.next_page(EXAMINED_MAX // len(busy))
+            if page:
+                pages[backlog] = page
+        return pages
 
     def first_sequence(self, default: int) -> int:
         """Returns a journal sequence number that precedes the change of every waiting

@@ -80,9 +80,8 @@ def _parsed(words: Iterator[str]) -> list[PushedCommit]:
         if word:
             commits[-1].paths[next(words)] = word.strip()
             continue
-        oid, tree, at, author, author_email, committer, committer_email, message = islice(
-            words, len(_FIELDS)
-        )
+        fields = islice(words, len(_FIELDS))
+        oid, tree, at, author, author_email, committer, committer_email, message = fields
         at_s = int(at) if at.isdecimal() and len(at) < 12 else 0
         commits.append(
             PushedCommit(

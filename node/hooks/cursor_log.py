@@ -52,7 +52,8 @@ class CursorLog:
             self._cursors = {
                 key: found for key, found in self._cursors.items() if key[0] not in removed
             }
-        self._hooks, self.digest = hooks, digest_of(*sorted(ids))
+        self.digest = digest_of(*sorted(ids))
+        self._hooks = hooks
         return True
 
     def add(self, cursors: Iterable[HookCursor]) -> None:
@@ -64,9 +65,8 @@ class CursorLog:
     def page(self, asked: HookCursors) -> HookCursorPage:
         """Returns the cursors that have advanced since a peer's last query."""
         since = asked.since if asked.run == self._run else 0
-        newer = list(takewhile(lambda found: found[0] > since, reversed(self._cursors.values())))[
-            ::-1
-        ]
+        newer = list(takewhile(lambda found: found[0] > since, reversed(self._cursors.values())))
+        newer.reverse()
         found = newer[:PAGE]
         reached = found[-1][0] if found else since
         return HookCursorPage(

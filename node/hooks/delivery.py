@@ -117,11 +117,9 @@ class Delivery:
         """Returns an error message if ``hook_targets`` does not allow the hook's URL, or an empty
         string."""
         config = self._config
-        return (
-            ""
-            if hook.target in config.hook_targets
-            else f"the target {hook.target} is not in hook_targets of {config.me}"
-        )
+        if hook.target in config.hook_targets:
+            return ""
+        return f"the target {hook.target} is not in hook_targets of {config.me}"
 
     def ruling(self, hook: Hook, repository: RepoId, deleted_at: int = 0) -> Ruling:
         """Decides from the local records whether the hook may report this repository."""
@@ -153,7 +151,9 @@ class Delivery:
         is_foreign = partial(self._is_foreign, hook, repository, taken > 0)
         if listing and listing.last and listing.pending and is_foreign(listing.last.previous):
             raise Superseded  # the history may not contain the repository's change of owner yet
-        register = await self._reader.linearizable(await self._replicas.get(repository))
+
+        replica = await self._replicas.get(repository)
+        register = await self._reader.linearizable(replica)
         deleted_at = register.deleted_at_version
         if deleted_at > version or (deleted_at == version and register.exists):
             raise Superseded
@@ -166,6 +166,7 @@ class Delivery:
                 start = arrival
         if start >= end:
             return None
+
         moved = await past.movement(
             start if taken or start >= deleted_at else 0, end, deleted_at, hook.refs
         )
@@ -176,40 +177,37 @@ class Delivery:
             moved.exists = False
             moved.refs = {}
             moved.changes_left_out = 0
+
         if self._access.state.hook(name) != hook:
             raise Superseded
-        if not (moved.is_event or hook.refs) or not self._may_read(
-            hook, repository, 0 if register.exists else deleted_at
-        ):
+        if not (moved.is_event or hook.refs):
             return None
-        # Statuses and other refs are not read again.
+        if not self._may_read(hook, repository, 0 if register.exists else deleted_at):
+            return None
+        return await self._send_movement(name, hook, register, moved, version)
+
+    async def _send_movement(
+        self, name: str, hook: Hook, register: Register, moved: Movement, version: int
+    ) -> DeliveryResult:
+        """Sends the changes up to ``version`` in the hook's format."""
+        last_read = version - moved.changes_left_out
         if not replace(moved, changes_left_out=0).is_event and moved.exists:
-            return DeliveryResult(
-                Reception(204, "there was nothing to send"), version - moved.changes_left_out
-            )
-        # GitHub's format cannot report that changes were omitted, so a later event sends them.
+            # The cursor advances, so that statuses and other refs are not read again.
+            return DeliveryResult(Reception(204, "there was nothing to send"), last_read)
         if hook.format == "github":
-            return DeliveryResult(
-                await self._send_each_ref(name, hook, register, moved),
-                version - moved.changes_left_out,
-            )
+            # GitHub's format cannot report that changes were omitted, so a later event sends them.
+            reception = await self._send_each_ref(name, hook, register, moved)
+            return DeliveryResult(reception, last_read)
+
         shown = self._cluster.catalog.lists.shown(register)
         url = self._config.client_url
-        body = (
-            slack.message(slack.line(moved, shown, url))
-            if hook.format == "slack"
-            else moved.body(
-                repository,
-                shown,
-                url,
-                count_without_metadata(register.refs),
-                register.object_format,
-            )
-        )
-        return DeliveryResult(
-            await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body),
-            version,
-        )
+        if hook.format == "slack":
+            body = slack.message(slack.line(moved, shown, url))
+        else:
+            ref_count = count_without_metadata(register.refs)
+            body = moved.body(register.repository, shown, url, ref_count, register.object_format)
+        reception = await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body)
+        return DeliveryResult(reception, version)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
@@ -251,9 +249,10 @@ class Delivery:
         owner = previous.lower().partition("/")[0]
         owner = access.state.present_owner(owner)
         is_same_owner = owner == access.state.present_owner(name.partition("/")[0])
-        if is_same_owner or not set(hook.repos).isdisjoint(
-            (*patterns_of(previous.lower()), f"{owner}/*")
-        ):
+        if is_same_owner:
+            return False
+        former_patterns = (*patterns_of(previous.lower()), f"{owner}/*")
+        if not set(hook.repos).isdisjoint(former_patterns):
             return False
         creator = rules.decide(
             access.state, Credential(maker=hook.by), access.now, Right.READ, RepoId(owner)
@@ -281,40 +280,44 @@ class Delivery:
         )
         reception = Reception(204, "there was nothing to send")
         has_tags = any(ref.startswith("refs/tags/") for ref in moved.refs)
-        branch_at = (
-            await offloaded(register.refs, partial(github.branches_by_tip, register))
-            if has_tags
-            else {}
-        )
+        branch_at = {}
+        if has_tags:
+            branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
+
         for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
             old, new = moved.refs[ref]
             pusher, at_ms = moved.last[ref]
             event = f"{key} {moved.start} {ref} {new} {at_ms}"
             if (id_of(name, hook), event) in self._delivered:
                 continue
-            if not await (await self._replicas.get(key)).write_out(
-                register.position.version, WRITE_OUT_S, patient=True
-            ):
+            replica = await self._replicas.get(key)
+            if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
                 raise ReadUnavailable(f"this node cannot write the files of {key} now")
             base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
             added = await commits.added(self._storage.store.reader, register.name, old, new, base)
-            deleted = (
-                await self._replicas.get(key)
-            ).register.deleted_at_version != register.deleted_at_version
+            replica = await self._replicas.get(key)
+            deleted = replica.register.deleted_at_version != register.deleted_at_version
             if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
                 raise Superseded
+
             access = self._access.state
             shown = github.repository(
                 config, key, access.lists.shown(register), head, access, at_ms // 1000
             )
-            tagged = (
-                branch_at.get(added.head.oid)
-                if added.head and ref.startswith("refs/tags/")
-                else None
+            tagged = None
+            if added.head and ref.startswith("refs/tags/"):
+                tagged = branch_at.get(added.head.oid)
+            push = github.push(
+                repository=shown,
+                sender=github.user(config, pusher),
+                ref=ref,
+                old=old,
+                new=new,
+                added=added,
+                base=base,
+                base_ref=tagged,
             )
-            body = msgspec.json.encode(
-                github.push(shown, github.user(config, pusher), ref, old, new, added, base, tagged)
-            )
+            body = msgspec.json.encode(push)
             reception = await self._send(name, hook, event, body)
             if not reception.ok:
                 break

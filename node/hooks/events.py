@@ -15,8 +15,10 @@ from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.object_format import ObjectFormat
 
-CHANGES_MAX, UPDATES_MAX = 1000, 100_000
-"""Limits on the amount of history that is read for one event."""
+# These two limit the amount of history that is read for one event.
+CHANGES_MAX = 1000
+UPDATES_MAX = 100_000
+
 NAMES_MAX = 100
 """The maximum number of refs, and of accounts, that an event lists."""
 PAGE = 64
@@ -65,12 +67,15 @@ class Movement:
                 for update in request.updates
                 if update.old != update.new and is_reported(update.ref)
             ]
-            self.pushes += bool(moves)
-            pushed = client_of(request.actor) or request.actor, request.at_ms
+            if moves:
+                self.pushes += 1
+            pusher = client_of(request.actor) or request.actor
+            pushed = (pusher, request.at_ms)
             if moves or request.label or change.kind is ChangeKind.DELETE:
-                self.by.add(pushed[0])
+                self.by.add(pusher)
             for update in moves:
-                self.refs[update.ref] = self.refs.get(update.ref, (update.old,))[0], update.new
+                old, _ = self.refs.get(update.ref, (update.old, update.new))
+                self.refs[update.ref] = (old, update.new)
                 self.last[update.ref] = pushed
 
     def _label(self, event: Event) -> None:
@@ -80,7 +85,9 @@ class Movement:
             self.exists = False
             self.trashed = True
         elif event.action != "erased":
-            self.exists, self.created, self.previous = True, True, self.previous or event.previous
+            self.exists = True
+            self.created = True
+            self.previous = self.previous or event.previous
 
     def body(
         self,
@@ -147,7 +154,10 @@ class EventHistory:
         tried = newest
         while low < high:
             (change,) = await self._page(tried - 1, 1)
-            low, high = (tried, high) if _requested_ms(change) < at_ms else (low, tried - 1)
+            if _requested_ms(change) < at_ms:
+                low = tried
+            else:
+                high = tried - 1
             tried = (low + high + 1) // 2
         return low
 
@@ -177,7 +187,8 @@ class EventHistory:
         async for change in self._changes(after, min(end, after + CHANGES_MAX)):
             moved.apply(change, is_reported)
             moved.changes_left_out = end - change.position.version
-            if (updates := updates + change.update_count) >= UPDATES_MAX:
+            updates += change.update_count
+            if updates >= UPDATES_MAX:
                 break
         return moved
 
@@ -191,9 +202,10 @@ class EventHistory:
         changes = [
             entry.change for entry in await self._journal.history(self._repository, after, limit)
         ]
-        if not changes or (changes[0].base.version, changes[-1].position.version) != (
-            after,
-            after + len(changes),
+        if (
+            not changes
+            or changes[0].base.version != after
+            or changes[-1].position.version != after + len(changes)
         ):
             raise ReadUnavailable(f"this node's history is incomplete after version {after}")
         return changes

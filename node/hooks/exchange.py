@@ -84,9 +84,9 @@ class Exchange:
                 self._log = CursorLog()
                 self._logged = None
             return False
-        changed = access is not self._logged and await self._log.follow(
-            dict(access.hooks), self._cursors
-        )
+        changed = False
+        if access is not self._logged:
+            changed = await self._log.follow(dict(access.hooks), self._cursors)
         self._logged = access
         return changed
 
@@ -118,13 +118,9 @@ class Exchange:
     ) -> Sequence[HookCursorPage]:
         """Asks all live peers the same question."""
         live = self.able - self._peers.silent
-        return list(
-            (
-                await self.ask(
-                    dict.fromkeys(live if among is None else live.intersection(among), question)
-                )
-            ).values()
-        )
+        asked = live if among is None else live.intersection(among)
+        pages = await self.ask(dict.fromkeys(asked, question))
+        return list(pages.values())
 
     async def _ask(self, peer: NodeId, question: HookCursors) -> HookCursorPage | None:
         uses_log = self.uses_log

@@ -72,20 +72,16 @@ class Follower:
         newest = self._journal.sequence
         self._saved = saved = await self._cursors.checkpoint()
         if saved and (saved.journal, saved.incarnation) == (identity.journal, identity.incarnation):
-            self._incarnation, self._sequence = (
-                saved.incarnation,
-                saved.sequence if saved.sequence <= newest else 0,
-            )
+            self._incarnation = saved.incarnation
+            self._sequence = saved.sequence if saved.sequence <= newest else 0
             self._reads.append((self._env.clock.wall_ms(), self._sequence))
 
     async def save(self) -> None:
         """Stores a checkpoint.
         The journal syncs each transaction before it can be read, so a crash reuses no number."""
-        sequence = (
-            0
-            if self._unreadable
-            else min(self._sequence, self._backlogs.first_sequence(self._sequence))
-        )
+        sequence = 0
+        if not self._unreadable:
+            sequence = min(self._sequence, self._backlogs.first_sequence(self._sequence))
         checkpoint = Checkpoint(self._journal.identity.journal, self._incarnation, sequence)
         if checkpoint != self._saved and (sequence or self._saved):
             await self._cursors.save_checkpoint(checkpoint)
@@ -126,9 +122,9 @@ class Follower:
         access = self._access.state
         old = self._tags
         new = self._access.refs
-        if (self._unreadable and not access.unreadable) or (
-            old is not None and type(old) is not type(new)
-        ):
+        readable_again = self._unreadable and not access.unreadable
+        incomparable = old is not None and type(old) is not type(new)
+        if readable_again or incomparable:
             self._unreadable = False
             self.begin_again()
         elif old is not None and old is not new:
@@ -160,10 +156,14 @@ class Follower:
         self._asked.clear()
         missed: dict[RepoId, dict[str, Hook]] = {}
         for key, cursor in (await self._cursors.of(asked)).items():
-            if cursor.seen < asked[key] and (hook := hook_of(self._access.state, cursor.hook)):
-                missed.setdefault(cursor.repository, {})[cursor.hook.rpartition("@")[0]] = hook
+            if cursor.seen >= asked[key]:
+                continue
+            hook = hook_of(self._access.state, cursor.hook)
+            if hook:
+                name, _, _ = cursor.hook.rpartition("@")
+                missed.setdefault(cursor.repository, {})[name] = hook
         for repository, hooks in missed.items():
-            # Sorts directly before the ID.
+            # This key sorts directly before the ID.
             before = f"{repository[:-1]}{chr(ord(repository[-1]) - 1)}\x7f"
             rows = await self._journal.held(before, 1)
             await self._queue([(row, hooks) for row in rows if row.repository == repository], 0)
@@ -179,7 +179,8 @@ class Follower:
         )
         for row, hooks in rows:
             # Send the event even if the row is damaged.
-            voters, version = row.voters or VoterSet((me,)), row.position.version
+            voters = row.voters or VoterSet((me,))
+            version = row.position.version
             copy = self._backlogs.located(
                 row.repository, voters if me in voters.nodes else None, sequence
             )

@@ -24,10 +24,13 @@ def _links(templates: str) -> dict[str, str]:
 
 
 _REPOSITORY_LINKS = {
-    **_links("""assignees{/user} branches{/branch} collaborators{/collaborator} comments{/number} commits{/sha}
-        compare/{base}...{head} contents/{+path} contributors deployments downloads events forks hooks issues{/number}
-        keys{/key_id} labels{/name} languages merges milestones{/number} notifications{?since,all,participating} pulls{/number}
-        releases{/id} stargazers statuses/{sha} subscribers subscription tags teams"""),
+    **_links(
+        "assignees{/user} branches{/branch} collaborators{/collaborator} comments{/number} "
+        "commits{/sha} compare/{base}...{head} contents/{+path} contributors deployments "
+        "downloads events forks hooks issues{/number} keys{/key_id} labels{/name} languages "
+        "merges milestones{/number} notifications{?since,all,participating} pulls{/number} "
+        "releases{/id} stargazers statuses/{sha} subscribers subscription tags teams"
+    ),
     **{
         f"{name}_url": f"git/{name.removeprefix('git_')}{{/sha}}"
         for name in ("blobs", "trees", "git_commits", "git_refs", "git_tags")

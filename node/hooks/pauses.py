@@ -27,11 +27,8 @@ class Pauses:
         if (pause := self._pauses.get(hook)) is None:
             return ""
         longest_ms = 1000 * RETRY_AFTER_S_MAX + AGREE_MS  # only a fast clock sets a later end
-        return (
-            pause.reason
-            if pause.until_ms is None or 0 < pause.until_ms - now_ms <= longest_ms
-            else ""
-        )
+        lasts = pause.until_ms is None or 0 < pause.until_ms - now_ms <= longest_ms
+        return pause.reason if lasts else ""
 
     def of(self, hooks: Iterable[str] | None) -> tuple[HookPause, ...]:
         """Returns the pauses of these hooks, or of all hooks."""

@@ -62,14 +62,17 @@ class HttpReceivers:
                 )
             if not proxy or not _may_be_the_proxys(first, url):
                 return first
+
         direct = await self._send(url, headers, body, {})
         if not direct.status:
             return Reception(
                 first.status, f"through the proxy, {first.summary}; without it, {direct.summary}"
             )
-        if direct.ok and (target := split_url(url)[0]) not in self._bypassed:
-            self._bypassed.add(target)
-            log.warning("hook proxy bypassed", target=target, reason=first.summary)
+        if direct.ok:
+            target = split_url(url)[0]
+            if target not in self._bypassed:
+                self._bypassed.add(target)
+                log.warning("hook proxy bypassed", target=target, reason=first.summary)
         return direct
 
     async def _send(
@@ -91,11 +94,11 @@ class HttpReceivers:
                     f"the receiver answered {answer.status}{redirect}",
                     _retry_after_s(answer.headers),
                 )
-        except (aiohttp.ClientError, OSError, ValueError) as error:
-            if isinstance(error, aiohttp.ClientHttpProxyError) and not _is_proxy_failure(
-                error.status
-            ):
+        except aiohttp.ClientHttpProxyError as error:
+            if not _is_proxy_failure(error.status):
                 raise _TunnelForbidden(error.status) from None
+            return Reception(0, self._reason(error, proxied=bool(proxy)))
+        except (aiohttp.ClientError, OSError, ValueError) as error:
             return Reception(0, self._reason(error, proxied=bool(proxy)))
 
     async def close(self) -> None:

@@ -37,9 +37,10 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 
 ROUND_S = 0.5
-AT_ONCE, FAILING_AT_ONCE = 16, 8
-"""The maximum number of concurrent deliveries.
-Failing hooks have a lower limit, so hanging receivers cannot use every slot."""
+AT_ONCE = 16
+"""The maximum number of concurrent deliveries."""
+FAILING_AT_ONCE = 8
+"""Failing hooks have this lower limit, so hanging receivers cannot use every slot."""
 UPKEEP_S = 60.0
 """The interval at which a node stores its checkpoint, and looks for the cursors of removed
 hooks."""
@@ -126,11 +127,9 @@ class Sender:
 
     async def statuses(self, hook_ids: Sequence[str]) -> Sequence[HookCursorPage]:
         """Like ``status``, but asks all live peers. Requires cluster level 2."""
-        return (
-            await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
-            if hook_ids
-            else ()
-        )
+        if not hook_ids:
+            return ()
+        return await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
 
     async def copy_cursors(self, repository: RepoId, voters: Collection[NodeId]) -> bool:
         """Fetches the cursors of a repository that is moving to this node.
@@ -175,11 +174,9 @@ class Sender:
             troubles=tuple(each for each in troubles if each[1]),
             pauses=self._pauses.of(hook_ids),
         )
-        return (
-            structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now()))
-            if asked.with_waiting
-            else page
-        )
+        if asked.with_waiting:
+            return structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now()))
+        return page
 
     # ------------------------------------------------------------ between rounds
 
@@ -224,6 +221,7 @@ class Sender:
         examined = self.backlogs.examine(self._access.state, self._env.clock.now())
         if not examined:
             return
+
         alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
         pages = await self.exchange.ask(self._questions(examined, alive))
         troubles = [dict(page.troubles) for page in pages.values()]
@@ -231,6 +229,7 @@ class Sender:
             backlog.peer_trouble = next(
                 filter(None, (each.get(backlog.id) for each in troubles)), ""
             )
+
         due = self._due(examined, alive, pages.keys())
         # Refresh after reading the journal (``Delivery.deliver``).
         if due and await self._access.try_refresh():
@@ -251,11 +250,13 @@ class Sender:
         for backlog, repositories in examined.items():
             for repository in repositories:
                 waiting = backlog.waiting[repository]
-                for peer in alive & waiting.copy.holders if large else alive:
+                asked = alive & waiting.copy.holders if large else alive
+                for peer in asked:
                     events[peer].append((backlog.id, repository, waiting.version))
                     hooks[peer].add(backlog.id)
-            for peer in alive if self.paused(backlog.id) else ():
-                hooks[peer].add(backlog.id)
+            if self.paused(backlog.id):
+                for peer in alive:
+                    hooks[peer].add(backlog.id)
         return {
             peer: HookCursors(hook_ids=tuple(sorted(ids)), events=tuple(events[peer]))
             for peer, ids in hooks.items()
@@ -269,16 +270,14 @@ class Sender:
     ) -> dict[Backlog, list[tuple[RepoId, int]]]:
         mine = partial(self._is_mine, alive, answered)
         now = self._env.clock.now()
-        free = (
-            each
-            for each in examined
-            if not self.paused(each.id) and not self.delivery.obstacle(each.hook)
-        )
-        return {
-            backlog: turns
-            for backlog in free
-            if (turns := backlog.due(examined[backlog], mine, now))
-        }
+        due = {}
+        for backlog, page in examined.items():
+            if self.paused(backlog.id) or self.delivery.obstacle(backlog.hook):
+                continue
+            turns = backlog.due(page, mine, now)
+            if turns:
+                due[backlog] = turns
+        return due
 
     def _is_mine(
         self,
@@ -296,11 +295,10 @@ class Sender:
         while len(self._sending) < AT_ONCE:
             room = sum(backlog.fails for backlog in self._sending) < FAILING_AT_ONCE
             for backlog in self._ready:
-                if (
-                    (room or not backlog.fails)
-                    and not self.paused(backlog.id)
-                    and (turn := backlog.next_turn())
-                ):
+                if (backlog.fails and not room) or self.paused(backlog.id):
+                    continue
+                turn = backlog.next_turn()
+                if turn:
                     break
             else:
                 return
@@ -350,7 +348,9 @@ class Sender:
         )
         if result is None:
             await self.exchange.merge([HookCursor(backlog.id, repository, cursor.taken, version)])
-        elif (reception := result.reception).ok:
+            return
+        reception = result.reception
+        if reception.ok:
             backlog.accepted()
             await self.exchange.merge(
                 [HookCursor(backlog.id, repository, result.version, result.version)]

@@ -28,11 +28,10 @@ def line(moved: Movement, name: str, node_url: str) -> str:
         [_update(ref, *moved.refs[ref]) for ref in sorted(moved.refs)[:LISTED_MAX]], len(moved.refs)
     )
     if moved.previous:
-        named = (
-            "undeleted the repository"
-            if moved.previous == name
-            else f"renamed it from {moved.previous}"
-        )
+        if moved.previous == name:
+            named = "undeleted the repository"
+        else:
+            named = f"renamed it from {moved.previous}"
         what = f"{named}, {what}" if what else named
     if moved.changes_left_out:
         what = f"made {moved.end - moved.start:,} changes"
@@ -40,21 +39,17 @@ def line(moved: Movement, name: str, node_url: str) -> str:
 
 
 def _update(ref: str, old: Oid, new: Oid) -> str:
-    short = (
-        f"tag {ref.removeprefix('refs/tags/')}"
-        if ref.startswith("refs/tags/")
-        else ref.removeprefix("refs/heads/")
-    )
+    if ref.startswith("refs/tags/"):
+        short = f"tag {ref.removeprefix('refs/tags/')}"
+    else:
+        short = ref.removeprefix("refs/heads/")
     if new == ZERO_OID:
         return f"deleted {short}"
-    return (
-        f"created {short} ({new[:7]})"
-        if old == ZERO_OID
-        else f"pushed {short} ({old[:7]}..{new[:7]})"
-    )
+    if old == ZERO_OID:
+        return f"created {short} ({new[:7]})"
+    return f"pushed {short} ({old[:7]}..{new[:7]})"
 
 
 def _listed(items: Sequence[str], count: int) -> str:
-    return ", ".join(items[:LISTED_MAX]) + (
-        f" and {count - LISTED_MAX:,} more" if count > LISTED_MAX else ""
-    )
+    more = f" and {count - LISTED_MAX:,} more" if count > LISTED_MAX else ""
+    return ", ".join(items[:LISTED_MAX]) + more
