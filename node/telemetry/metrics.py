@@ -53,9 +53,18 @@ GATES = ("writes", "reads", "fetches", "packs", "pages", "connections", "ssh", "
 TIMED_ROUTES = ("clone", "push", "rest", "page")
 ROUTES = ("refs", *TIMED_ROUTES, "lfs", "peer", "probe", "unread")
 REFUSALS = (
-    "bad signature", "malformed", "not UTF-8", "outdated", "oversize", "unknown kind", "unknown sender",
-    "wrong cluster", "wrong path", "wrong receiver", "wrong version",
-)  # fmt: skip
+    "bad signature",
+    "malformed",
+    "not UTF-8",
+    "outdated",
+    "oversize",
+    "unknown kind",
+    "unknown sender",
+    "wrong cluster",
+    "wrong path",
+    "wrong receiver",
+    "wrong version",
+)
 GIT_COMMANDS = (
     "upload-pack",
     "index-pack",

@@ -91,11 +91,9 @@ class MetricsPort:
                 return HTTPStatus.OK, b"alive\n"
             case b"/readyz", b"" | b"role=read" | b"role=write" as query:
                 ready = self._ready("write" if query == b"role=write" else "read")
-                return (
-                    (HTTPStatus.OK, b"ready\n")
-                    if ready
-                    else (HTTPStatus.SERVICE_UNAVAILABLE, b"not ready\n")
-                )
+                if ready:
+                    return HTTPStatus.OK, b"ready\n"
+                return HTTPStatus.SERVICE_UNAVAILABLE, b"not ready\n"
         return (
             HTTPStatus.NOT_FOUND,
             b"this port serves /metrics, /livez, /readyz and /readyz?role=write\n",

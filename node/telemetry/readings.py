@@ -52,11 +52,8 @@ def of_state(
 ) -> Iterator[Reading]:
     ready = readiness.ready("read")
     yield from each("ready", {"read": ready, "write": readiness.ready("write")})
-    yield Reading(
-        "member",
-        1,
-        ("rejoining" if ready and storage.fence.restoring else membership.view().member_state,),
-    )
+    state = "rejoining" if ready and storage.fence.restoring else membership.view().member_state
+    yield Reading("member", 1, (state,))
     levels = storage.journal.levels.current
     yield from each(
         "level",

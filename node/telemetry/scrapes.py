@@ -64,9 +64,9 @@ class Scrapes:
 
     async def _sample_hardware(self) -> None:
         folders = self._config.data_dir, self._config.private_key.parent
-        sampling = self._sampling = self._sampling or self._loop.run_in_executor(
-            self._threads, hardware, *folders
-        )
+        if self._sampling is None:
+            self._sampling = self._loop.run_in_executor(self._threads, hardware, *folders)
+        sampling = self._sampling
         await asyncio.wait((sampling,), timeout=DISK_WAIT_S)
         if sampling.done():
             self._sampling = None
@@ -96,11 +96,10 @@ class LoopDelay:
             self._timer.cancel()
 
     def _sleep(self, now: float) -> None:
-        self._timer = (
-            self._loop.call_at(now + SLEEP_S, self._wake, now + SLEEP_S)
-            if now < self._until
-            else None
-        )
+        if now < self._until:
+            self._timer = self._loop.call_at(now + SLEEP_S, self._wake, now + SLEEP_S)
+        else:
+            self._timer = None
 
     def _wake(self, due_at: float) -> None:
         now = self._loop.time()
@@ -110,8 +109,6 @@ class LoopDelay:
 
 def _frozen(reading: Reading) -> Reading:
     """Copies a histogram, because the node keeps updating it while a thread renders the text."""
-    return (
-        reading._replace(value=reading.value.copy())
-        if isinstance(reading.value, Histogram)
-        else reading
-    )
+    if isinstance(reading.value, Histogram):
+        return reading._replace(value=reading.value.copy())
+    return reading

@@ -63,7 +63,8 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
         "gitquorum.version": record.position and record.position.version,
         "gitquorum.retry_of": record.retry_of,
     }
-    root = _span(record, record.kind, "", _SERVER, at_ms, sum(record.phases_ms.values()), about)
+    ms = sum(record.phases_ms.values())
+    root = _span(record, record.kind, parent="", kind=_SERVER, at_ms=at_ms, ms=ms, about=about)
     if record.outcome in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
         root["status"] = {
             "code": _ERROR,
@@ -73,7 +74,7 @@ def spans_of(record: TransactionRecord, link: Link | None = None) -> Iterator[Js
         root["links"] = [{"traceId": link[0], "spanId": link[1]}]
     yield root
     for phase, ms in record.phases_ms.items():
-        yield _span(record, phase, record.kind, _INTERNAL, at_ms, ms, {})
+        yield _span(record, phase, parent=record.kind, kind=_INTERNAL, at_ms=at_ms, ms=ms, about={})
         if phase == "prepare":
             yield from _voters(record, at_ms, ms)
         at_ms += ms
@@ -95,7 +96,13 @@ def _voters(record: TransactionRecord, at_ms: float, prepare_ms: float) -> Itera
         }
         ms = max(0.0, prepare_ms - before_ms) if vote.after_ms is None else vote.after_ms
         span = _span(
-            record, f"vote of {vote.node}", "prepare", _CLIENT, at_ms + before_ms, ms, about
+            record,
+            f"vote of {vote.node}",
+            parent="prepare",
+            kind=_CLIENT,
+            at_ms=at_ms + before_ms,
+            ms=ms,
+            about=about,
         )
         if vote.vote != "yes":
             span["status"] = {"code": _ERROR, "message": str(vote)[:TEXT_LENGTH_MAX]}

@@ -67,9 +67,8 @@ def _family(metric: Metric, series: Series) -> Family:
                 histogram.sum_s,
             )
         return durations
-    numbers = (CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily)(
-        name, metric.help, labels=labels
-    )
+    family = CounterMetricFamily if metric.kind == "counter" else GaugeMetricFamily
+    numbers = family(name, metric.help, labels=labels)
     for values, number in series.items():
         assert not isinstance(number, Histogram)
         numbers.add_metric(values, number)

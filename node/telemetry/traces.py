@@ -82,12 +82,12 @@ class Traces:
                 traces = [self._waiting.pop(txn) for txn in txns]
                 if not self._waiting:
                     self._any.clear()
-                spans = [
-                    span
-                    for trace in traces
-                    for span in spans_of(await self._latest(trace.record), trace.link)
-                ]
-                self._note(await self._post(session, spans), len(traces))
+                spans: list[Json] = []
+                for trace in traces:
+                    record = await self._latest(trace.record)
+                    spans += spans_of(record, trace.link)
+                problem = await self._post(session, spans)
+                self._note(problem, len(traces))
 
     async def _latest(self, record: TransactionRecord) -> TransactionRecord:
         """Returns the record with any late votes added.
