@@ -35,13 +35,13 @@ class Batcher:
             batch = WriteBatch()
             due_at = self._last.released_at + WAIT_S
             if not self._last.open or loop.time() >= due_at:
-                batch.open, batch.released_at, self._last = 1, loop.time(), batch
+                batch.open = 1
+                batch.released_at = loop.time()
+                self._last = batch
                 return batch
-            batch.released, self._next, self._timer = (
-                asyncio.Event(),
-                batch,
-                loop.call_at(due_at, self._release_next),
-            )
+            batch.released = asyncio.Event()
+            self._timer = loop.call_at(due_at, self._release_next)
+            self._next = batch
         batch = self._next
         assert batch.released is not None
         batch.open += 1

@@ -170,10 +170,8 @@ class ConcurrencyLimiter:
                 await asyncio.wait([waiter.turn], timeout=give_up_at - now())
                 if waiter.turn.done():
                     return
-                advanced_at, before = (
-                    now() if self._advances(key) else self._last_end(key),
-                    advanced_at,
-                )
+                before = advanced_at
+                advanced_at = now() if self._advances(key) else self._last_end(key)
                 if advanced_at <= before or give_up_at == began_at + self._limit_s:
                     self._refuse(
                         f"waited {now() - began_at:.0f} s behind other {self._what} on this node",
@@ -185,11 +183,9 @@ class ConcurrencyLimiter:
 
     def _last_end(self, key: RepoId) -> float:
         """When a request last ended that was in the way of this repository's requests."""
-        return (
-            self._ended_at_by_key.get(key, -math.inf)
-            if self._by_key[key] >= self._at_once_each
-            else self._ended_at
-        )
+        if self._by_key[key] >= self._at_once_each:
+            return self._ended_at_by_key.get(key, -math.inf)
+        return self._ended_at
 
     def _abandon(self, waiter: _Waiter) -> None:
         """Removes a waiter that gave up.
@@ -211,7 +207,10 @@ class ConcurrencyLimiter:
             self._ended_at = asyncio.get_running_loop().time()
             if key in self._waiting_by_key:
                 self._ended_at_by_key[key] = self._ended_at
-        while self._working < self._at_once and (waiter := self._next()) is not None:
+        while self._working < self._at_once:
+            waiter = self._next()
+            if waiter is None:
+                break
             self._dequeue(waiter)
             self._enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)

@@ -97,7 +97,8 @@ class Throttle:
     def admits(self) -> bool:
         loop = asyncio.get_running_loop()
         if self._lines <= LINES_PER_S and loop.time() >= self._ends_at:
-            self._lines, self._ends_at = 0, loop.time() + 1
+            self._lines = 0
+            self._ends_at = loop.time() + 1
         self._lines += 1
         if self._lines == LINES_PER_S + 1:
             loop.call_at(self._ends_at, self._sum_up)
@@ -124,8 +125,8 @@ class _Output:
         with self._lock:
             data = (b"\n" if self._torn else b"") + line.encode()
             try:
-                # The file was deleted.
                 if self._file is not None and not os.fstat(sys.stderr.fileno()).st_nlink:
+                    # The file was deleted.
                     self._bytes = _redirect(self._file)
                 while data:
                     written = os.write(sys.stderr.fileno(), data)

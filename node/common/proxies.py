@@ -39,10 +39,8 @@ def proxy_options(url: str, *, plain: bool = False) -> ProxyOptions:
     address = settings.get(target.scheme) if plain or target.scheme == "https" else None
     if not address or is_loopback_host(target.hostname):
         return {}
-    if any(
-        _excludes(entry, target)
-        for entry in settings.get("no", "").lower().replace(",", " ").split()
-    ):
+    exclusions = settings.get("no", "").lower().replace(",", " ").split()
+    if any(_excludes(entry, target) for entry in exclusions):
         return {}
     proxy = _parsed(address, f"{target.scheme.upper()}_PROXY")
     options = ProxyOptions(proxy=f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}")

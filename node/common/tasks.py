@@ -73,7 +73,9 @@ class Supervisor:
     def _note(self, what: str, error: Exception) -> None:
         now = self._clock.now()
         fault = self._faults.setdefault(what, _Fault(now, now - LOG_EVERY_S, 0, ""))
-        fault.at, fault.text, fault.count = now, repr(error)[:300], fault.count + 1
+        fault.text = repr(error)[:300]
+        fault.at = now
+        fault.count += 1
         if now - fault.logged_at >= LOG_EVERY_S:
             fault.logged_at = now
             log.error(
@@ -109,7 +111,8 @@ class Tasks:
 
     def _ended(self, task: asyncio.Task[Any]) -> None:
         self._running.discard(task)
-        if not task.cancelled() and (error := task.exception()) is not None:
+        error = None if task.cancelled() else task.exception()
+        if error is not None:
             log.error("task failed", **self._about, exc_info=error)
 
 

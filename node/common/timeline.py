@@ -53,7 +53,8 @@ def _voters(body: TransactionState, at_ms: float) -> Iterator[Step]:
     own, peers = _own_and_peers(body)
     for vote in (*own, *peers):
         yield Step(vote["node_id"], at_ms, _after_ms(vote), vote["vote"], _remark(vote, body))
-        at_ms += _after_ms(vote) if vote in own and _wrote_first(body) else 0.0
+        if vote in own and _wrote_first(body):
+            at_ms += _after_ms(vote)
 
 
 def _wrote_first(body: TransactionState) -> bool:
@@ -83,9 +84,9 @@ def _own_and_peers(body: TransactionState) -> tuple[list[TimedVote], list[TimedV
         (vote for vote in body.get("votes", ()) if vote.get("after_ms") is not None), key=_after_ms
     )
     coordinator = _coordinator(body)
-    return [v for v in timed if v["node_id"] == coordinator], [
-        v for v in timed if v["node_id"] != coordinator
-    ]
+    own = [vote for vote in timed if vote["node_id"] == coordinator]
+    peers = [vote for vote in timed if vote["node_id"] != coordinator]
+    return own, peers
 
 
 def _after_ms(vote: TimedVote) -> float:
@@ -106,8 +107,10 @@ def _coordinator(body: TransactionState) -> str:
 
 def _bar(at_ms: float, ms: float, total_ms: float) -> str:
     scale = BAR_WIDTH / total_ms if total_ms else 0.0
-    first = min(round(at_ms * scale), BAR_WIDTH - 1)
-    return " " * first + "█" * max(1, min(round((at_ms + ms) * scale), BAR_WIDTH) - first)
+    indent = min(round(at_ms * scale), BAR_WIDTH - 1)
+    end = min(round((at_ms + ms) * scale), BAR_WIDTH)
+    width = max(1, end - indent)
+    return " " * indent + "█" * width
 
 
 def _remark(vote: TimedVote, body: TransactionState) -> str:
@@ -128,11 +131,9 @@ def _waited_for(body: TransactionState) -> list[TimedVote]:
     after the decision."""
     _, peers = _own_and_peers(body)
     in_time = [vote for vote in peers if not vote["after_decision"]]
-    return (
-        in_time[-1:]
-        if in_time and _after_ms(in_time[-1]) >= body["phases_ms"].get("answer", 0.0)
-        else peers[-1:]
-    )
+    if in_time and _after_ms(in_time[-1]) >= body["phases_ms"].get("answer", 0.0):
+        return in_time[-1:]
+    return peers[-1:]
 
 
 def _parts(vote: TimedVote, body: TransactionState) -> dict[str, float]:
@@ -140,11 +141,9 @@ def _parts(vote: TimedVote, body: TransactionState) -> dict[str, float]:
     if vote["held_ms"] is None:
         return {}
     disk_ms = vote["disk_ms"] or 0.0
-    transit = (
-        {}
-        if vote["node_id"] == _coordinator(body)
-        else {"transit": max(0.0, _after_ms(vote) - vote["held_ms"])}
-    )
+    transit = {}
+    if vote["node_id"] != _coordinator(body):
+        transit["transit"] = max(0.0, _after_ms(vote) - vote["held_ms"])
     return {**transit, "disk": disk_ms, "work": max(0.0, vote["held_ms"] - disk_ms)}
 
 
@@ -152,17 +151,13 @@ def causes(body: TransactionState) -> list[str]:
     """Returns one sentence for each voter that refused, and then one for each long wait, starting
     with the longest."""
     waits = [*_slow_phases(body), *_slow_voters(body)]
-    refusals = [vote for vote in body.get("votes", ()) if vote["vote"] == "refused"]
-    return [
-        *(
-            (
-                f"{vote['node_id']} refused it: "
-                f"{vote['reason'] or 'another node has claimed the repository'}."
-            )
-            for vote in refusals
-        ),
-        *(sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS),
-    ]
+    refusals = []
+    for vote in body.get("votes", ()):
+        if vote["vote"] == "refused":
+            reason = vote["reason"] or "another node has claimed the repository"
+            refusals.append(f"{vote['node_id']} refused it: {reason}.")
+    long_waits = [sentence for ms, sentence in sorted(waits, reverse=True) if ms >= SLOW_MS]
+    return refusals + long_waits
 
 
 def _slow_phases(body: TransactionState) -> Iterator[tuple[float, str]]:
@@ -180,7 +175,8 @@ def _slow_voters(body: TransactionState) -> Iterator[tuple[float, str]]:
         # A vote may arrive after the client has received its response.
         ms = min(_after_ms(vote), left_ms)
         yield ms, f"It waited {ms:.0f} ms for {vote['node_id']}{_cause(vote, body)}."
-        left_ms -= ms if vote in own and _wrote_first(body) else 0.0
+        if vote in own and _wrote_first(body):
+            left_ms -= ms
     silent = [
         vote["node_id"]
         for vote in body.get("votes", ())
@@ -189,7 +185,8 @@ def _slow_voters(body: TransactionState) -> Iterator[tuple[float, str]]:
     if silent and own:
         yield left_ms, f"It waited {left_ms:.0f} ms for {' and '.join(silent)}, and got no answer."
     late = [vote["node_id"] for vote in peers if vote["after_decision"] and vote["vote"] != "yes"]
-    if late and not silent and (ms := body["phases_ms"].get("answer", 0.0)):
+    ms = body["phases_ms"].get("answer", 0.0)
+    if late and not silent and ms:
         yield ms, f"The answer waited {ms:.0f} ms for a yes from {' and '.join(late)}."
 
 

@@ -61,42 +61,39 @@ def local(node: str) -> Installation:
     kill = f"gitquorum kill {node}"
     edit = _editor(f".gitquorum/{node}/node.toml")
     return Installation(
-        "local", "", (start,), (kill,), (kill, start), f"gitquorum logs --node {node}", edit
+        kind="local",
+        place="",
+        start=(start,),
+        stop=(kill,),
+        restart=(kill, start),
+        logs=f"gitquorum logs --node {node}",
+        edit=edit,
     )
 
 
 def systemd(host: str = "") -> Installation:
     """Without a ``host``, the node runs on this machine."""
-    start, stop, restart = (
-        (f"systemctl {verb} {SERVICE}",) for verb in ("start", "stop", "restart")
-    )
-    edit = _editor(f"{NODE_FOLDER}/node.toml")
     return Installation(
-        "systemd",
-        host and f"on {host}",
-        start,
-        stop,
-        restart,
-        f"journalctl -u {SERVICE} -n 20",
-        edit,
+        kind="systemd",
+        place=host and f"on {host}",
+        start=(f"systemctl start {SERVICE}",),
+        stop=(f"systemctl stop {SERVICE}",),
+        restart=(f"systemctl restart {SERVICE}",),
+        logs=f"journalctl -u {SERVICE} -n 20",
+        edit=_editor(f"{NODE_FOLDER}/node.toml"),
     )
 
 
 def _compose(node: str) -> Installation:
-    start, stop, restart = (
-        (f"docker compose {verb} {node}",) for verb in ("up -d", "stop", "restart")
-    )
-    logs = f"docker compose logs {node}"
-    edit = _editor(f".gitquorum-compose/{node}/node.toml")
     return Installation(
-        "compose",
-        "beside compose.yaml",
-        start,
-        stop,
-        restart,
-        logs,
-        edit,
-        f"docker compose exec {node} ",
+        kind="compose",
+        place="beside compose.yaml",
+        start=(f"docker compose up -d {node}",),
+        stop=(f"docker compose stop {node}",),
+        restart=(f"docker compose restart {node}",),
+        logs=f"docker compose logs {node}",
+        edit=_editor(f".gitquorum-compose/{node}/node.toml"),
+        prefix=f"docker compose exec {node} ",
     )
 
 
@@ -112,9 +109,18 @@ def _kubernetes(pod: str, release: str, namespace: str) -> Installation:
     logs = f"{kubectl} logs {pod}"
     prefix = f"{kubectl} exec {pod} -- "
     machine = f"{kubectl} get pod {pod} -o jsonpath='{{.spec.nodeName}}'"
-    zone = rf"kubectl get node $({machine}) -o jsonpath='{{.metadata.labels.topology\.kubernetes\.io/zone}}'"
+    label = r".metadata.labels.topology\.kubernetes\.io/zone"
+    zone = f"kubectl get node $({machine}) -o jsonpath='{{{label}}}'"
     return Installation(
-        "kubernetes", "with access to Kubernetes", replace, stop, replace, logs, edit, prefix, zone
+        kind="kubernetes",
+        place="with access to Kubernetes",
+        start=replace,
+        stop=stop,
+        restart=replace,
+        logs=logs,
+        edit=edit,
+        prefix=prefix,
+        zone=zone,
     )
 
 

@@ -38,11 +38,9 @@ def read_schedule(node_folder: Path) -> BackupSchedule | None:
 def backup_age_s(node_folder: Path) -> int | None:
     """Returns the age of the last good backup, or of the schedule if there was none."""
     schedule = read_schedule(node_folder)
-    return (
-        None
-        if schedule is None
-        else max(0, int(time.time()) - (schedule.good_at_s or schedule.scheduled_at_s))
-    )
+    if schedule is None:
+        return None
+    return max(0, int(time.time()) - (schedule.good_at_s or schedule.scheduled_at_s))
 
 
 def unsaved(data_dir: Path) -> list[Path]:

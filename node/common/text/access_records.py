@@ -13,6 +13,7 @@ from node.common.text.printable import printable
 ANY_REPORTER = "every writer's reports count"
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
+_RULE_FIELDS = frozenset(("push", "force", "statuses", "strict", "bypass", "reporters"))
 
 
 def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> Iterator[str]:
@@ -55,11 +56,8 @@ def sentence_of(change: SettingChange) -> str:
     values = [change.before, change.after]
     if change.setting == "tokens":  # an empty dict would be mistaken for a protection rule
         values = [{"may": "write", **each} if isinstance(each, dict) else each for each in values]
-    noun = (
-        {**ONE_OF, "tokens": "token", "protect": "rule"}.get(change.setting, "")
-        if change.name
-        else ""
-    )
+    nouns = {**ONE_OF, "tokens": "token", "protect": "rule"}
+    noun = nouns.get(change.setting, "") if change.name else ""
     what = f"{noun} {printable(change.name)}" if noun else change.setting
     was, now = ("none" if each is None else _text(each) for each in values)
     if (
@@ -70,12 +68,11 @@ def sentence_of(change: SettingChange) -> str:
         now += f"; {ANY_REPORTER}"
     if was != now:
         return f"{record}: {what}: {was} → {now}"
-    heir = (
-        change.after.get("by")
-        if isinstance(change.after, dict) and change.after != change.before
-        else ""
-    )
-    return f"{record}: {what}: {f'attributed to {printable(heir)}' if heir else 'replaced'}"
+    heir = None
+    if isinstance(change.after, dict) and change.after != change.before:
+        heir = change.after.get("by")
+    result = f"attributed to {printable(heir)}" if heir else "replaced"
+    return f"{record}: {what}: {result}"
 
 
 def _settings(record: Mapping[str, Any]) -> dict[str, Any]:
@@ -102,14 +99,7 @@ def _text(value: Any) -> str:
             return "yes" if value else "no"
         case list() | tuple():
             return " ".join(map(_text, value))
-        case dict() if not value or value.keys() & {
-            "push",
-            "force",
-            "statuses",
-            "strict",
-            "bypass",
-            "reporters",
-        }:
+        case dict() if not value or value.keys() & _RULE_FIELDS:
             joints = {what: " " if what in ("statuses", "terraform") else " by " for what in value}
             joints["reporters"] = " "
             said = (
@@ -127,11 +117,8 @@ def _text(value: Any) -> str:
             return f"{_text(terms)}, {fingerprint_of_line(value['key'])}"
         case dict():
             token = cast("ShownToken", value)
-            return printable(
-                f"{scope_of(token)} until {expiry_of(token)}"
-                if expiry_of(token)
-                else scope_of(token)
-            )
+            until = f" until {expiry_of(token)}" if expiry_of(token) else ""
+            return printable(scope_of(token) + until)
     return printable(str(value))
 
 

@@ -30,4 +30,5 @@ def creation_key(location: str) -> str:
 def source_in(key: str | None) -> str | None:
     """Returns the source's digest from a stored idempotency key, or ``None`` if the key does not
     come from an import."""
-    return found[1] if key and (found := _KEY.search(key)) else None
+    found = _KEY.search(key) if key else None
+    return found[1] if found else None
