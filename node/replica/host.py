@@ -692,9 +692,9 @@ class ReplicaHost:
             case Reply(number, Promise() as promise):
                 self._messaging.reply(number, self._messaging.with_epochs(promise, self.peers))
             case Reply(number, message):
-                departed = self._departure and not self.has_copy
-                if departed and isinstance(message, Refused) and message.moved:
-                    message = replace(message, moved=self._departure)
+                departure = self._departure if self._departure and not self.has_copy else None
+                if departure and isinstance(message, Refused) and message.moved:
+                    message = replace(message, moved=departure)
                 self._messaging.reply(number, message)
             case StageObjects(change, holders, packs):
                 staged = self._staging.stage(change, holders, packs)
