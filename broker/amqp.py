@@ -46,21 +46,14 @@ class AmqpTransport:
         Connects only in ``start``.
         """
         self.counters: Counter[str] = Counter()
-        """Counts lost or refused messages by reason: returned, dead lettered, outdated, wrong
-        user."""
+        """Counts undelivered messages by reason: returned, dead lettered, outdated, wrong user."""
         self._codec = codec
         self._members = members
         self._sink: MessageSink | None = None
         self._turned = asyncio.Event()
         self._publisher = Publisher(url, codec.me, self._on_return, self._turned, tls)
-        self._consumer = Consumer(
-            url,
-            for_node(codec.me, inspect_length, queue_type),
-            codec.me,
-            self._deliver,
-            self._turned,
-            tls,
-        )
+        topology = for_node(codec.me, inspect_length, queue_type)
+        self._consumer = Consumer(url, topology, codec.me, self._deliver, self._turned, tls)
 
     def __repr__(self) -> str:
         return f"<AmqpTransport {self._codec.me}: {self.detail}>"

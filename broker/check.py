@@ -82,7 +82,7 @@ def _obstacle_of(error: Exception) -> Obstacle:
         ProbableAccessDeniedError: Obstacle.VHOST,
         ChannelClosedByBroker: Obstacle.PERMISSIONS,
     }
-    return next(
-        (obstacle for kind, obstacle in kinds.items() if isinstance(error, kind)),
-        Obstacle.CONNECTION,
-    )
+    for kind, obstacle in kinds.items():
+        if isinstance(error, kind):
+            return obstacle
+    return Obstacle.CONNECTION

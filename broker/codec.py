@@ -74,9 +74,19 @@ log = structlog.get_logger()
 
 
 Fault = Literal[
-    "bad body", "bad signature", "malformed", "not UTF-8", "outdated", "oversize", "unknown kind", "unknown sender",
-    "wrong cluster", "wrong path", "wrong receiver", "wrong version",
-]  # fmt: skip
+    "bad body",
+    "bad signature",
+    "malformed",
+    "not UTF-8",
+    "outdated",
+    "oversize",
+    "unknown kind",
+    "unknown sender",
+    "wrong cluster",
+    "wrong path",
+    "wrong receiver",
+    "wrong version",
+]
 
 
 class EnvelopeRefused(NodeError):
@@ -163,7 +173,8 @@ class Codec:
         self._levels = levels or LevelState()
         self._members = members
         self._wall_ms = wall_ms
-        self._last: tuple[Message | None, bytes] = (None, b"")
+        self._last_message: Message | None = None
+        self._last_body = b""
         """Caches the last encoded message, because each prepare goes to several peers.
         The next heartbeat replaces it."""
 
@@ -182,8 +193,7 @@ class Codec:
         return self._seal(to, [(tagged, self._item(tagged))])
 
     def seal_all(self, to: NodeId, messages: Sequence[TaggedMessage]) -> Iterator[Sealed]:
-        """Signs messages to ``to``, in order, in as few envelopes as the limits on count and size
-        allow (M2)."""
+        """Signs messages to ``to``, in order, in as few envelopes as the limits allow (M2)."""
         waiting: list[tuple[TaggedMessage, bytes]] = []
         size = 0
         for tagged in messages:
@@ -192,7 +202,8 @@ class Codec:
             except EnvelopeRefused as refusal:
                 _log.error("%s to %s not sent: %s", type(tagged.message).__name__, to, refusal)
                 continue
-            if waiting and (len(waiting) == MESSAGES_MAX or size + len(item) > MESSAGES_BYTES_MAX):
+            full = len(waiting) == MESSAGES_MAX or size + len(item) > MESSAGES_BYTES_MAX
+            if waiting and full:
                 yield self._seal(to, waiting)
                 waiting = []
                 size = 0
@@ -203,12 +214,13 @@ class Codec:
 
     def _item(self, tagged: TaggedMessage) -> bytes:
         kind = BY_MESSAGE[type(tagged.message)]
-        if self._last[0] is not tagged.message:
+        if self._last_message is not tagged.message:
             try:
-                self._last = (tagged.message, _encoder.encode(tagged.message))
+                self._last_body = _encoder.encode(tagged.message)
             except UnicodeEncodeError as error:
                 raise EnvelopeRefused("not UTF-8", str(error)) from error
-        body = self._last[1]
+            self._last_message = tagged.message
+        body = self._last_body
         if len(body) > kind.bytes_max:
             raise EnvelopeRefused(
                 "oversize",
@@ -223,18 +235,19 @@ class Codec:
         messages = msgspec.Raw(b"[%b]" % b",".join(encoded))
         version = VERSIONS[self._levels.current.sending]
         envelope = Envelope(
-            version,
-            self.cluster,
-            self.me,
-            to,
-            origin.epoch,
-            origin.incarnations,
-            sent_at_ms,
-            messages,
-            "",
+            v=version,
+            cluster=self.cluster,
+            sender=self.me,
+            receiver=to,
+            epoch=origin.epoch,
+            incarnations=origin.incarnations,
+            sent_at_ms=sent_at_ms,
+            messages=messages,
+            signature="",
         )
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
-        data = signed + _ending(self._signer.sign(_DOMAIN + signed))
+        signature = self._signer.sign(_DOMAIN + signed)
+        data = signed + _ending(signature)
         return Sealed(to, sealed, sent_at_ms, data)
 
     # ------------------------------------------------------------ opening
@@ -251,9 +264,8 @@ class Codec:
             items = _decode(_items_decoder(), envelope.messages, "malformed")
             if not 0 < len(items) <= MESSAGES_MAX:
                 raise EnvelopeRefused("malformed", f"{len(items)} messages")
-            if not self.origins.admits(
-                NodeId(envelope.sender), envelope.epoch
-            ) and not _only_heartbeats(items):
+            admitted = self.origins.admits(NodeId(envelope.sender), envelope.epoch)
+            if not admitted and not _only_heartbeats(items):
                 raise EnvelopeRefused(
                     "wrong cluster",
                     f"cannot confirm that {envelope.sender} has this node's cluster ID",
@@ -279,12 +291,13 @@ class Codec:
 
     def _opened(self, envelope: Envelope, items: Sequence[Item]) -> Opened:
         sender = NodeId(envelope.sender)
+        outdated = False
+        if not _FROM_NEWEST_EPOCH.isdisjoint([item.kind for item in items]):
+            origin = Origin(envelope.epoch, envelope.incarnations)
+            outdated = not self.origins.counts(sender, origin)
+
         messages = []
         refused = []
-        judged = not _FROM_NEWEST_EPOCH.isdisjoint([item.kind for item in items])
-        outdated = judged and not self.origins.counts(
-            sender, Origin(envelope.epoch, envelope.incarnations)
-        )
         for item in items:
             try:
                 messages.append(_tagged(item, outdated=outdated))
@@ -293,6 +306,7 @@ class Codec:
                 refused.append(refusal)
                 if refusal.reason == OUTDATED:
                     _log_outdated(sender, BY_NAME[item.kind])
+
         if not messages:
             raise refused[0]
         if refused:
@@ -326,9 +340,8 @@ class Codec:
             raise EnvelopeRefused(
                 "bad signature", "the signature must be the last field, in canonical base64"
             )
-        if not self._signer.verify(
-            NodeId(envelope.sender), _DOMAIN + data.removesuffix(ending), signature
-        ):
+        signed = _DOMAIN + data.removesuffix(ending)
+        if not self._signer.verify(NodeId(envelope.sender), signed, signature):
             raise EnvelopeRefused(
                 "bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}"
             )

@@ -66,8 +66,7 @@ class LinkLost(Exception):
 
 
 def guarded(callback: Callable[..., None], count: Callable[[], None]) -> Callable[..., None]:
-    """Makes a callback safe for pika: an exception is logged and counted, and does not abort the
-    connection."""
+    """Logs and counts a callback's exceptions, so that pika does not abort the connection."""
 
     def call(*arguments: Any) -> None:
         try:
@@ -304,6 +303,7 @@ class Link:
                 self._set_state(problem=f"internal error, see this node's log: {error!r}"[:300])
                 lived_s = 0.0
             self.reconnects += 1
+
             # A connection that is lost right after it was made counts as a failed attempt.
             refused = 0 if lived_s > RETRY.longest_s else refused + 1
             others_left = refused % len(self._brokers)
@@ -311,9 +311,8 @@ class Link:
                 delay_s = RETRY.first_s
             elif not others_left:
                 delay_s = RETRY.after(delay_s)
-            await asyncio.sleep(
-                (RETRY.first_s if others_left else delay_s) * random.uniform(0.5, 1.0)
-            )
+            pause_s = RETRY.first_s if others_left else delay_s
+            await asyncio.sleep(pause_s * random.uniform(0.5, 1.0))
             self._turn = (self._turn + 1) % len(self._brokers)
 
     async def _live_once(self) -> float:
@@ -321,9 +320,9 @@ class Link:
         loop = asyncio.get_running_loop()
         since: float | None = None
         why = "disconnected"
-        self.session = session = Session(
-            self._brokers[self._turn][1], lambda reason: self._set_state(blocked=reason)
-        )
+        _, parameters = self._brokers[self._turn]
+        session = Session(parameters, lambda reason: self._set_state(blocked=reason))
+        self.session = session
         try:
             await session.opened()
             await self._set_up(session)
@@ -340,11 +339,12 @@ class Link:
             self._set_state(problem=why)
             await session.close()
             self.callback_errors += session.callback_errors
+
         if since is None:
             _log.info("%s to %s was not made: %s", self.name, self.address, why)
-        else:
-            _log.warning("%s to %s is lost: %s", self.name, self.address, why)
-        return 0.0 if since is None else loop.time() - since
+            return 0.0
+        _log.warning("%s to %s is lost: %s", self.name, self.address, why)
+        return loop.time() - since
 
     async def _watch(self, session: Session) -> str:
         """Probes the broker until the session is lost, and returns the reason.
@@ -362,7 +362,8 @@ class Link:
 
     def _set_state(self, *, problem: str | None = None, blocked: str | None = None) -> None:
         if problem is not None:
-            self._problem, self._address = problem, self._brokers[self._turn][0]
+            self._problem = problem
+            self._address, _ = self._brokers[self._turn]
         if blocked is not None:
             self._blocked = blocked
         self._turned.set()
@@ -376,9 +377,9 @@ def split(url: str) -> list[str]:
 def address_of(url: str) -> str:
     """Formats one URL for display, without its credentials."""
     parts = urlsplit(url)
-    return url_host(
-        parts.hostname or "", parts.port or (5671 if parts.scheme == "amqps" else 5672)
-    ) + (parts.path or "/")
+    default_port = 5671 if parts.scheme == "amqps" else 5672
+    host = url_host(parts.hostname or "", parts.port or default_port)
+    return host + (parts.path or "/")
 
 
 def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:
@@ -417,11 +418,10 @@ def _inner(error: BaseException) -> BaseException | None:
     """Returns the cause of a pika exception. pika stores it in a list of attempts, an attribute, or
     the first argument."""
     attempts = getattr(error, "exceptions", None)
-    found = (
-        attempts[-1]
-        if attempts
-        else getattr(error, "exception", None) or next(iter(error.args), None)
-    )
+    if attempts:
+        found = attempts[-1]
+    else:
+        found = getattr(error, "exception", None) or next(iter(error.args), None)
     return found if isinstance(found, BaseException) else None
 
 

@@ -19,7 +19,7 @@ from pika.exceptions import AMQPError, ChannelWrongStateError
 from pika.spec import ACCESS_REFUSED, NOT_FOUND, PRECONDITION_FAILED
 
 from broker.connection import Link, LinkLost, Session
-from broker.topology import INSPECT_QUEUE, Exchange, Queue, Topology, inbox, replies
+from broker.topology import INSPECT_QUEUE, Binding, Exchange, Queue, Topology, inbox, replies
 from node.protocol.model.ids import NodeId
 
 PREFETCH = 256
@@ -53,8 +53,7 @@ class Consumer:
         self._deliver = deliver
         self._channel: Any = None
         self._unacknowledged: dict[Any, int] = {}
-        """For each channel, the tag of the last delivery that was accepted but not yet
-        acknowledged."""
+        """For each channel, the tag of the last accepted delivery that is not yet acknowledged."""
         self._count = 0
         self._timer: asyncio.TimerHandle | None = None
 
@@ -72,7 +71,8 @@ class Consumer:
         await self._declare_inspect(self.link.session)
 
     async def _set_up(self, session: Session) -> None:
-        self._channel = channel = await session.channel()
+        channel = await session.channel()
+        self._channel = channel
         channel.add_on_cancel_callback(
             session.guard(lambda _frame: session.lose("a queue was deleted"))
         )
@@ -136,11 +136,8 @@ class Consumer:
             bindings = tuple(each for each in self._topology.bindings if each.queue == queue.name)
             try:
                 await _make_missing(session, partial(_declare_queue, queue), f"queue {queue.name}")
-                await declare(
-                    session,
-                    await session.channel(spare=True),
-                    Topology((), (), bindings),
-                    spare=True,
+                await _declare_on_spare(
+                    session, Topology(exchanges=(), queues=(), bindings=bindings)
                 )
             except LinkLost as error:
                 if session.lost.done():
@@ -161,13 +158,10 @@ class Consumer:
             _log.warning("no %s: %s", INSPECT_QUEUE, error)
 
     async def _make_inspect(self, session: Session) -> None:
-        part = Topology(
-            (),
-            (self._topology.inspect,) if self._topology.inspect else (),
-            self._topology.inspect_bindings,
-        )
+        queues = (self._topology.inspect,) if self._topology.inspect else ()
+        part = Topology(exchanges=(), queues=queues, bindings=self._topology.inspect_bindings)
         try:
-            await declare(session, await session.channel(spare=True), part, spare=True)
+            await _declare_on_spare(session, part)
         except LinkLost as error:
             if error.reply_code != PRECONDITION_FAILED:
                 raise
@@ -175,7 +169,7 @@ class Consumer:
             # holds only copies.
             _log.info("making %s again with new bounds", INSPECT_QUEUE)
             await _delete(session, INSPECT_QUEUE)
-            await declare(session, await session.channel(spare=True), part, spare=True)
+            await _declare_on_spare(session, part)
 
 
 async def declare(
@@ -204,12 +198,17 @@ async def declare(
     for binding in topology.bindings:
         if binding.queue not in shared:
             await session.call(
-                lambda done, b=binding: channel.queue_bind(b.queue, b.source, b.key, callback=done),
+                partial(_bind_queue, binding, channel),
                 what=f"binding {binding.queue} to {binding.key}",
                 channel=watched,
             )
     if spare:
         _close_spare(channel)
+
+
+async def _declare_on_spare(session: Session, topology: Topology) -> None:
+    channel = await session.channel(spare=True)
+    await declare(session, channel, topology, spare=True)
 
 
 def _close_spare(channel: Any) -> None:
@@ -253,6 +252,10 @@ def _declare_queue(queue: Queue, channel: Any, done: Any, passive: bool = False)
     channel.queue_declare(
         queue.name, passive=passive, durable=True, arguments=dict(queue.arguments), callback=done
     )
+
+
+def _bind_queue(binding: Binding, channel: Any, done: Any) -> None:
+    channel.queue_bind(binding.queue, binding.source, binding.key, callback=done)
 
 
 async def _delete(session: Session, queue: str) -> None:

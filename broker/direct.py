@@ -87,7 +87,8 @@ class HttpPeers:
         before = self._urls
         self._urls = {node: url.rstrip("/") for node, url in urls.items() if node != self.codec.me}
         for node, _ in before.items() - self._urls.items():
-            task = asyncio.create_task(self._connections.pop(node).aclose())
+            connection = self._connections.pop(node)
+            task = asyncio.create_task(connection.aclose())
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         for node, url in self._urls.items() - before.items():
@@ -95,9 +96,9 @@ class HttpPeers:
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
-        return self._open(sealed, await self._send_request(sealed, timeout_s))[
-            sealed.messages[0].id
-        ]
+        data = await self._send_request(sealed, timeout_s)
+        replies = self._open(sealed, data)
+        return replies[sealed.messages[0].id]
 
     async def query_batch(
         self, to: NodeId, queries: Collection[Query], *, timeout_s: float
@@ -105,20 +106,19 @@ class HttpPeers:
         if to not in self._urls:
             raise PeerUnreachable(f"{to} is not a peer")
         asked = {self.codec.origins.next_id(): query for query in queries}
-        (sealed,) = self.codec.seal_all(to, [TaggedMessage(*each) for each in asked.items()])
+        messages = [TaggedMessage(number, query) for number, query in asked.items()]
+        (sealed,) = self.codec.seal_all(to, messages)
         data = await self._send_request(sealed, timeout_s)
-        return (
-            {asked[number]: reply for number, reply in self._open(sealed, data).items()}
-            if data
-            else {}
-        )
+        if not data:
+            return {}
+        replies = self._open(sealed, data)
+        return {asked[number]: reply for number, reply in replies.items()}
 
     def _send_request(self, sealed: Sealed, timeout_s: float) -> Awaitable[bytes]:
         kind = sealed.kind
         (answer,) = kind.answers
-        return self.exchange(
-            sealed, kind.word, len(sealed.messages) * BY_WORD[answer].bytes_max, timeout_s
-        )
+        answer_bytes_max = len(sealed.messages) * BY_WORD[answer].bytes_max
+        return self.exchange(sealed, kind.word, answer_bytes_max, timeout_s)
 
     async def exchange(
         self, sealed: Sealed, word: str, answer_bytes_max: int, timeout_s: float
@@ -151,9 +151,8 @@ class HttpPeers:
     ) -> AsyncIterator[bytes]:
         sealed = self._seal(to, message)
         wanted = message.size_bytes - message.offset
-        async with aclosing(
-            self._connections[to].download(sealed.kind.word, sealed.data, stall_s)
-        ) as chunks:
+        chunks = self._connections[to].download(sealed.kind.word, sealed.data, stall_s)
+        async with aclosing(chunks):
             async for chunk in chunks:
                 wanted -= len(chunk)
                 if wanted < 0:
@@ -164,9 +163,8 @@ class HttpPeers:
 
     async def stop(self) -> None:
         self._stopped = True
-        await asyncio.shield(
-            asyncio.gather(*self._closing, *(peer.aclose() for peer in self._connections.values()))
-        )
+        closes = [peer.aclose() for peer in self._connections.values()]
+        await asyncio.shield(asyncio.gather(*self._closing, *closes))
 
     # ------------------------------------------------------------ one request
 
@@ -186,15 +184,13 @@ class HttpPeers:
             if self._budget is not None and not self._budget.try_spend():
                 raise
         try:
-            return await self._connected(sealed.receiver).post(
-                word, sealed.data, answer_bytes_max, retry=True
-            )
+            peer = self._connected(sealed.receiver)
+            return await peer.post(word, sealed.data, answer_bytes_max, retry=True)
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
-            said = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
-            raise NoAnswer(
-                said, wrong_version=isinstance(error, PeerUnreachable) and error.wrong_version
-            ) from error
+            reason = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
+            wrong_version = isinstance(error, PeerUnreachable) and error.wrong_version
+            raise NoAnswer(reason, wrong_version=wrong_version) from error
 
     def _connected(self, to: NodeId) -> HttpPeer:
         if to not in self._connections:
@@ -260,8 +256,7 @@ class DirectTransport:
         self._turned.set()
 
     async def stop(self) -> None:
-        """Leaves the connections open, because they belong to ``HttpPeers``, which outlives this
-        transport."""
+        """Leaves the connections open: their owner, ``HttpPeers``, outlives this transport."""
         self._sink = None
         self._turned.set()
         for held in self._held.values():
@@ -314,6 +309,7 @@ class DirectTransport:
         held = self._held[opened.sender]
         if not any(BY_MESSAGE[type(tagged.message)].answers for tagged in opened.messages):
             return b""
+
         if len(held) == HELD_MAX:
             held.popleft().set_result(b"")
         body: asyncio.Future[bytes] = asyncio.get_running_loop().create_future()

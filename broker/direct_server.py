@@ -84,8 +84,7 @@ class DirectServer:
         except NodeError as error:
             return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
         except Exception:
-            # Handlers should not raise; if one does, the peer gets a 500 and the traceback is
-            # logged.
+            # Handlers should not raise. If one does, the peer gets a 500.
             _log.exception("handler of %s failed", kind)
             return problem(
                 HTTPStatus.INTERNAL_SERVER_ERROR,
@@ -102,19 +101,25 @@ class DirectServer:
             return await self._voucher(body)
         opened = self._codec.open(body)
         if kind == REQUESTS and self._transport is not None:
-            return DirectAnswer(HTTPStatus.OK, await self._transport.receive(opened))
-        (word, *more) = (BY_MESSAGE[type(tagged.message)].word for tagged in opened.messages)
-        if more and {kind, word, *more} == {"query"}:
-            return DirectAnswer(HTTPStatus.OK, await self._answer_all(opened))
+            envelope = await self._transport.receive(opened)
+            return DirectAnswer(HTTPStatus.OK, envelope)
+
+        word, *more = (BY_MESSAGE[type(tagged.message)].word for tagged in opened.messages)
+        only_queries = {kind, word, *more} == {"query"}
+        if more and only_queries:
+            envelope = await self._answer_all(opened)
+            return DirectAnswer(HTTPStatus.OK, envelope)
         if more or word != kind:
             self._codec.refused["wrong path"] += 1
             raise EnvelopeRefused(
                 "wrong path", f"{word} message was sent to the endpoint for {kind}"
             )
+
         message = cast(DirectRequest, opened.messages[0].message)
         if isinstance(message, AnyDownload):
             return await self._download(opened, message)
-        return self._seal(opened, await self._respondent.on_question(opened.sender, message))
+        reply = await self._respondent.on_question(opened.sender, message)
+        return self._seal(opened, reply)
 
     async def _voucher(self, body: bytes) -> DirectAnswer:
         answer = await self._respondent.on_voucher(body)
@@ -126,12 +131,10 @@ class DirectServer:
     async def _answer_all(self, opened: Opened) -> bytes:
         """Answers a batch of queries.
         Failed or slow queries get no answer, so the peer resends each one separately (M3)."""
-        answers = {
-            tagged.id: asyncio.create_task(
-                self._respondent.on_question(opened.sender, cast(Query, tagged.message))
-            )
-            for tagged in opened.messages
-        }
+        answers = {}
+        for tagged in opened.messages:
+            answer = self._respondent.on_question(opened.sender, cast(Query, tagged.message))
+            answers[tagged.id] = asyncio.create_task(answer)
         try:
             await asyncio.wait(answers.values(), timeout=BATCH_WAIT_S)
         finally:
@@ -146,7 +149,8 @@ class DirectServer:
             for number, reply in zip(answers, replies, strict=True)
             if isinstance(reply, Status)
         ]
-        return next((sealed.data for sealed in self._codec.seal_all(opened.sender, messages)), b"")
+        first = next(self._codec.seal_all(opened.sender, messages), None)
+        return first.data if first else b""
 
     async def _download(self, opened: Opened, download: AnyDownload) -> DirectAnswer:
         chunks = await self._respondent.on_download(opened.sender, download)
@@ -157,24 +161,19 @@ class DirectServer:
     def _seal(self, opened: Opened, reply: DirectReply) -> DirectAnswer:
         """Signs the reply.
         An oversized history page is halved until it fits, and the peer then requests the rest."""
+        request = opened.messages[0]
         while True:
             try:
-                sealed = self._codec.seal(
-                    opened.sender, TaggedMessage(opened.messages[0].id, reply)
-                )
+                sealed = self._codec.seal(opened.sender, TaggedMessage(request.id, reply))
             except EnvelopeRefused as refusal:
-                if (
-                    isinstance(reply, HistoryPage)
-                    and refusal.reason == "oversize"
-                    and len(reply.entries) > 1
-                ):
-                    reply = replace(
-                        reply, entries=reply.entries[: len(reply.entries) // 2], packs=()
-                    )
+                oversize = refusal.reason == "oversize"
+                if oversize and isinstance(reply, HistoryPage) and len(reply.entries) > 1:
+                    half = len(reply.entries) // 2
+                    reply = replace(reply, entries=reply.entries[:half], packs=())
                     continue
                 _log.error("%s to %s not sent: %s", type(reply).__name__, opened.sender, refusal)
-                asked = BY_MESSAGE[type(opened.messages[0].message)].word
-                # Same text as in older releases.
+                asked = BY_MESSAGE[type(request.message)].word
+                # This line has the same text as in older releases.
                 _log.error("reply to %s of %s not sent: %s", asked, opened.sender, refusal)
                 return problem(
                     HTTPStatus.INTERNAL_SERVER_ERROR, f"the answer cannot be sent: {refusal}"

@@ -31,8 +31,12 @@ CONNECTIONS = {
 }
 """The size of each pool.
 ``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
-_POOLS = dict.fromkeys(("stage", "history", "make-copy"), "bulk") | {
-    word: word for word in ("delegate", "stage-file")
+_POOLS = {
+    "stage": "bulk",
+    "history": "bulk",
+    "make-copy": "bulk",
+    "delegate": "delegate",
+    "stage-file": "stage-file",
 }
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
@@ -73,11 +77,10 @@ class HttpPeer:
         """Returns the body of the response.
         The caller sets the time limit, and may cancel at any moment."""
         pool = "retry" if retry else _POOLS.get(word, "quick")
+        timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)
         answer = bytearray()
         try:
-            async with await self._send(
-                pool, word, body, aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)
-            ) as response:
+            async with await self._send(pool, word, body, timeout) as response:
                 while chunk := await response.content.readany():
                     answer += chunk
                     if len(answer) > answer_bytes_max:
@@ -103,9 +106,8 @@ class HttpPeer:
         """Closes all connections, which ends the running requests.
         It does so even if the caller's time runs out."""
         self._closed = True
-        await asyncio.shield(
-            asyncio.gather(*(session.close() for session in self._sessions.values()))
-        )
+        closes = [session.close() for session in self._sessions.values()]
+        await asyncio.shield(asyncio.gather(*closes))
 
     async def _start_download(
         self, word: str, body: bytes, stall_s: float
@@ -154,7 +156,9 @@ class HttpPeer:
             aiohttp.ClientConnectionResetError,
         ) as error:
             raise Dropped(f"{self._name} did not answer: {error}") from error
-        if (status := response.status) == 200:
+
+        status = response.status
+        if status == 200:
             return response
         async with response:
             try:
@@ -206,7 +210,9 @@ def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable 
     # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the
     # colon.
     wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
-    return (PeerUnreachable if certain else NoAnswer)(said, wrong_version=wrong_version)
+    if certain:
+        return PeerUnreachable(said, wrong_version=wrong_version)
+    return NoAnswer(said, wrong_version=wrong_version)
 
 
 class _Request(aiohttp.ClientRequest):
@@ -215,7 +221,8 @@ class _Request(aiohttp.ClientRequest):
         if conn.protocol and conn.protocol.should_close:
             raise aiohttp.ClientConnectionResetError("data arrived on an idle connection")
         certificate = conn.transport and conn.transport.get_extra_info("peercert")
-        if certificate and (expired := expired_on(certificate)):
+        expired = expired_on(certificate) if certificate else None
+        if expired:
             _log_expiry(self.url.host, expired)
         return await super().send(conn)
 

@@ -58,14 +58,11 @@ class Publisher:
         self._channel: Any = None
 
     async def _set_up(self, session: Session) -> None:
+        def on_return(_channel: Any, _method: Any, properties: Any, _body: bytes) -> None:
+            self._on_return(properties.headers["receiver"])
+
         channel = await session.channel()
-        channel.add_on_return_callback(
-            session.guard(
-                lambda _channel, _method, properties, _body: self._on_return(
-                    properties.headers["receiver"]
-                )
-            )
-        )
+        channel.add_on_return_callback(session.guard(on_return))
         self._channel = channel
 
     async def _probe(self, session: Session) -> None:
@@ -85,10 +82,12 @@ class Publisher:
             raise LinkLost(self.link.problem)
         if self.link.session.unsent_bytes > UNSENT_BYTES_MAX:
             raise LinkLost("the broker reads too slowly")
+
         kind = sealed.kind
         several = len(sealed.messages) > 1
         asks = kind in TRANSPORT_REQUESTS
-        word = (REQUESTS if asks else REPLIES) if several else kind.word
+        word_for_several = REQUESTS if asks else REPLIES
+        word = word_for_several if several else kind.word
         properties = pika.BasicProperties(
             content_type="application/json",
             type=MANY if several else kind.name,

@@ -163,8 +163,7 @@ def routing_key(sender: NodeId, receiver: NodeId, word: str) -> str:
 
 
 def for_node(node: NodeId, inspect_length: int, queue_type: QueueType = "classic") -> Topology:
-    """Returns the topology that ``node`` declares when it connects: the shared parts, and its own
-    queues."""
+    """Returns what ``node`` declares when it connects: the shared parts, and its own queues."""
     return for_cluster([node], inspect_length, queue_type)
 
 
@@ -174,9 +173,11 @@ def for_cluster(
     """The whole topology. With ``inspect_length`` 0 there is no inspect queue."""
     consumed = _kind(queue_type, DELIVERIES_MAX, dead_letters=True)
     shelf = _kind(queue_type, INSPECTIONS_MAX)
-    queues = [
-        Queue(DEAD_QUEUE, _bounds(DEAD_LENGTH_MAX, SHELF_BYTES_MAX, _WEEK_MS) | shelf, shared=True)
-    ]
+    dead_bounds = _bounds(DEAD_LENGTH_MAX, SHELF_BYTES_MAX, _WEEK_MS)
+    node_bounds = _bounds(QUEUE_LENGTH_MAX, QUEUE_BYTES_MAX, _MINUTE_MS)
+    inspect_bounds = _bounds(inspect_length, SHELF_BYTES_MAX, _WEEK_MS)
+
+    queues = [Queue(DEAD_QUEUE, dead_bounds | shelf, shared=True)]
     bindings = []
     watched = []
     for node in members:
@@ -184,24 +185,19 @@ def for_cluster(
             (inbox(node), TRANSPORT_REQUESTS, REQUESTS),
             (replies(node), TRANSPORT_REPLIES, REPLIES),
         ):
-            queues.append(
-                Queue(queue, _bounds(QUEUE_LENGTH_MAX, QUEUE_BYTES_MAX, _MINUTE_MS) | consumed)
-            )
-            words = (*(kind.word for kind in kinds), several)
+            queues.append(Queue(queue, node_bounds | consumed))
+            words = [kind.word for kind in kinds] + [several]
             bindings += [Binding(EXCHANGE, queue, f"*.{_word(node)}.{word}") for word in words]
         bindings.append(Binding(DEAD_EXCHANGE, DEAD_QUEUE, _any_key(node)))
         watched.append(Binding(EXCHANGE, INSPECT_QUEUE, _any_key(node)))
-    inspect = (
-        Queue(INSPECT_QUEUE, _bounds(inspect_length, SHELF_BYTES_MAX, _WEEK_MS) | shelf)
-        if inspect_length
-        else None
-    )
+
+    inspect = Queue(INSPECT_QUEUE, inspect_bounds | shelf) if inspect_length else None
     return Topology(
-        (Exchange(EXCHANGE), Exchange(DEAD_EXCHANGE)),
-        tuple(queues),
-        tuple(bindings),
-        inspect,
-        tuple(watched) if inspect else (),
+        exchanges=(Exchange(EXCHANGE), Exchange(DEAD_EXCHANGE)),
+        queues=tuple(queues),
+        bindings=tuple(bindings),
+        inspect=inspect,
+        inspect_bindings=tuple(watched) if inspect else (),
     )
 
 
@@ -278,13 +274,17 @@ def definitions(
             f"{OPERATOR!r} cannot be a node's id: "
             "the name is reserved for the operator's broker user"
         )
+
     granted = [permissions(node) for node in members]
     users = [_user(str(node), passwords[node], [], node_limits()) for node in members]
     if OPERATOR in passwords:
         granted.append(operator_permissions())
         users.append(_user(OPERATOR, passwords[OPERATOR], ["monitoring"], operator_limits()))
     topology = for_cluster(members, inspect_length, queue_type)
-    queues = [*topology.queues, *([topology.inspect] if topology.inspect else [])]
+    queues = list(topology.queues)
+    if topology.inspect:
+        queues.append(topology.inspect)
+
     return {
         "vhosts": [{"name": VHOST}],
         "users": users,
