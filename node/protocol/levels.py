@@ -6,9 +6,12 @@ An operator raises the level by preparing one node. Heartbeats carry each node's
 ``advance`` takes every node through three stages:
 
     stage      begins when              effect on the node
-    prepared   any member is prepared   its journal has the new format, which older programs refuse to open
-    sending    all are prepared         its envelopes have the new version, which older programs refuse to read
-    active     all are sending          it refuses older envelopes (U5), and offers the new features to clients
+    prepared   any member is prepared   its journal has the new format,
+                                        which older programs refuse to open
+    sending    all are prepared         its envelopes have the new version,
+                                        which older programs refuse to read
+    active     all are sending          it refuses older envelopes (U5),
+                                        and offers the new features to clients
 
 No node coordinates the upgrade, so a crash only delays it. Each stage waits until every member has
 reached the previous stage (U4), so nodes understand each other throughout. A node whose disk was
@@ -67,12 +70,12 @@ class Levels:
     def merged(self, other: "Levels") -> "Levels":
         """Combine two ``Levels`` by taking the maximum for each stage.
         No stage exceeds this node's ``supported`` level."""
-        stages = (
-            (self.prepared, other.prepared),
-            (self.sending, other.sending),
-            (self.active, other.active),
+        return Levels(
+            supported=self.supported,
+            prepared=min(max(self.prepared, other.prepared), self.supported),
+            sending=min(max(self.sending, other.sending), self.supported),
+            active=min(max(self.active, other.active), self.supported),
         )
-        return Levels(self.supported, *(min(max(pair), self.supported) for pair in stages))
 
 
 UNAWARE = Levels()
@@ -87,8 +90,10 @@ def advance(own: Levels, peers: Collection[Levels]) -> Levels:
     """The levels that a node should move to, given the last report of every other member."""
     for peer in peers:
         own = own.merged(peer)
-    own = replace(own, sending=max(own.sending, min(each.prepared for each in (own, *peers))))
-    return replace(own, active=max(own.active, min(each.sending for each in (own, *peers))))
+    all_prepared = min(each.prepared for each in (own, *peers))
+    own = replace(own, sending=max(own.sending, all_prepared))
+    all_sending = min(each.sending for each in (own, *peers))
+    return replace(own, active=max(own.active, all_sending))
 
 
 def common(members: Collection[Levels]) -> int:

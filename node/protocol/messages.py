@@ -228,13 +228,13 @@ class Vote:
         """The statement that a yes vote signs."""
         kind = StatementKind.YES_NONE if self.none else StatementKind.YES_CHANGE
         return Statement(
-            kind,
-            self.repository,
-            self.voters,
-            self.quorum,
-            self.position,
-            self.ballot,
-            self.incarnation,
+            kind=kind,
+            repository=self.repository,
+            voters=self.voters,
+            quorum=self.quorum,
+            position=self.position,
+            ballot=self.ballot,
+            incarnation=self.incarnation,
         )
 
 

@@ -44,7 +44,11 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
     """Return the packs to repack, smallest first: at least two, or none.
     ``quiet`` means that the repository is idle."""
     ordered = sorted(packs, key=lambda pack: (size_of(pack), pack.name))
-    within = count = total = objects = small_bytes = 0
+    within = 0  # how many packs fit into one repack
+    count = 0  # how many of those are worth rewriting
+    total = 0
+    objects = 0
+    small_bytes = 0
     for pack in ordered[:REPLACED_MAX]:
         size = size_of(pack)
         if total + size > thresholds.bytes_max:
@@ -52,12 +56,12 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
         within += 1
         if size <= TINY_PACK_BYTES_MAX:
             small_bytes += size
-        if size <= TINY_PACK_BYTES_MAX or (
-            size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects
-        ):
+            count = within
+        elif size < FACTOR * total and _objects_in(pack) < OBJECTS_FACTOR * objects:
             count = within
         total += size
         objects += _objects_in(pack)
+
     if len(ordered) >= CROWDED_PACKS and within > 1:
         return tuple(ordered[: count if count > 1 else within])
     due = within >= thresholds.packs or small_bytes >= thresholds.small_bytes
@@ -68,7 +72,7 @@ def chosen(packs: Iterable[PackRef], thresholds: Thresholds, *, quiet: bool) -> 
 def in_groups(packs: Iterable[PackRef]) -> list[list[PackRef]]:
     """Splits the packs, in their order, into groups of at most ``PIECE_BYTES``.
     A larger pack is a group of its own."""
-    groups = list[list[PackRef]]()
+    groups: list[list[PackRef]] = []
     total = 0
     for pack in packs:
         total += size_of(pack)
@@ -87,11 +91,8 @@ def is_empty(pack: PackRef) -> bool:
 
 def _objects_in(pack: PackRef) -> int:
     oid_bytes = pack.object_format.oid_bytes
-    return max(
-        (pack.index_size_bytes - _INDEX_HEAD_BYTES - 2 * oid_bytes)
-        // index_entry_bytes(pack.object_format),
-        1,
-    )
+    entries_bytes = pack.index_size_bytes - _INDEX_HEAD_BYTES - 2 * oid_bytes
+    return max(entries_bytes // index_entry_bytes(pack.object_format), 1)
 
 
 def index_entry_bytes(object_format: ObjectFormat) -> int:

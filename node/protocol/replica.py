@@ -100,6 +100,31 @@ class Replica:
         """Handle one event and return its effects in order.
         At most one effect is a wake-up, which replaces the earlier one."""
         self._out = []
+        self._route(event, now)
+        while self._decisions:
+            decided = self._decisions.pop(0)
+            self._decided(decided, now)
+        while self._keepalives:
+            half, keepalive = self._keepalives.pop(0)
+            self._deliver(half, keepalive, now)
+
+        voter, coordinator = self._halves
+        wakes_at = min(voter.wakes_at, coordinator.wakes_at)
+        if wakes_at != self._wakes_at and wakes_at != math.inf:
+            self._wakes_at = wakes_at
+            self._out.append(Wake(wakes_at))
+
+        out = self._out
+        self._out = []
+        return out
+
+    def can_handle(self, event: Requested | Submitted) -> bool:
+        """Whether the event's recipient, the voter or the coordinator, still handles events."""
+        voter, coordinator = self._halves
+        recipient = coordinator if isinstance(event, Submitted) else voter
+        return not recipient.broken
+
+    def _route(self, event: Event, now: float) -> None:
         voter, coordinator = self._halves
         match event:
             case Requested():
@@ -112,9 +137,10 @@ class Replica:
                 | SettleNow()
                 | EndRounds()
                 | Ready()
+                | Withdrawn()
+                | Delayed()
+                | Resumed()
             ):
-                self._deliver(coordinator, event, now)
-            case Withdrawn() | Delayed() | Resumed():
                 self._deliver(coordinator, event, now)
             case Tick():
                 self._wakes_at = math.inf
@@ -138,22 +164,6 @@ class Replica:
                 self._deliver_to_both(event, now)
             case _:
                 self._deliver_to_both(event, now)
-        while self._decisions:
-            self._decided(self._decisions.pop(0), now)
-        while self._keepalives:
-            self._deliver(*self._keepalives.pop(0), now)
-        wakes_at = min(voter.wakes_at, coordinator.wakes_at)
-        if wakes_at != self._wakes_at and wakes_at != math.inf:
-            self._wakes_at = wakes_at
-            self._out.append(Wake(wakes_at))
-        out = self._out
-        self._out = []
-        return out
-
-    def can_handle(self, event: Requested | Submitted) -> bool:
-        """Whether the event's recipient, the voter or the coordinator, is still able to handle
-        events."""
-        return not self._halves[isinstance(event, Submitted)].broken
 
     def _decided(self, decided: Decided, now: float) -> None:
         """Commit a decided change.
@@ -168,15 +178,10 @@ class Replica:
 
     def _commit(self, change: Change, certificate: Certificate | None, now: float) -> None:
         self.register = self._applied(self.register, change)
-        # A quorum computed another value (K6).
         if change.value and change.value != self.register.value and self.aside is None:
-            self._alarm(
-                SetAside(
-                    Cause.INTERNAL_ERROR,
-                    f"its value is not that of version {change.position.version}",
-                ),
-                now,
-            )
+            # A quorum computed another value (K6).
+            detail = f"its value is not that of version {change.position.version}"
+            self._alarm(SetAside(Cause.INTERNAL_ERROR, detail), now)
         self._out.append(Apply(change, self.register, certificate))
         self._deliver_to_both(Committed(change, self.register, certificate), now)
 
@@ -203,6 +208,7 @@ class Replica:
             else:
                 half.broken = True
             return
+
         for effect in effects:
             if isinstance(effect, Wake):
                 half.wakes_at = effect.at
@@ -213,7 +219,8 @@ class Replica:
             else:
                 self._out.append(effect)
                 if isinstance(effect, SendKeepalive):
-                    other = self._halves[half is self._halves[0]]
+                    voter, coordinator = self._halves
+                    other = coordinator if half is voter else voter
                     self._keepalives.append((other, Keepalive(effect.ballot.node, effect.ballot)))
 
     def _alarm(self, aside: SetAside, now: float) -> None:
@@ -251,9 +258,10 @@ def machines(
     incarnations: Incarnations = (),
     departed: int = 0,
 ) -> tuple[Voter, Coordinator]:
-    """Build a replica's voter and coordinator from its journal state. ``spread`` is a number in [0,
-    1) that adds jitter to their pauses. ``handover.abstention`` explains the ``departed``
-    argument."""
+    """Build a replica's voter and coordinator from its journal state.
+
+    ``spread`` is a number in [0, 1) that adds jitter to their pauses.
+    ``handover.abstention`` explains the ``departed`` argument."""
     voter = Voter(
         me,
         incarnation,

@@ -57,8 +57,6 @@ class Timing:
         """Return longer timeouts for a large change, because every voter must read, check and store
         each ref update (C1)."""
         factor = work.update_count / self.updates_in_time if work else 0
-        return (
-            self
-            if factor <= 1
-            else replace(self, prepare_s=factor * self.prepare_s, resend_s=factor * self.resend_s)
-        )
+        if factor <= 1:
+            return self
+        return replace(self, prepare_s=factor * self.prepare_s, resend_s=factor * self.resend_s)

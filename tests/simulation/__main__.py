@@ -8,6 +8,7 @@ import argparse
 import json
 import sys
 import time
+from typing import cast
 
 from tests.simulation.runner import Report, replay_command, run
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
@@ -96,10 +97,9 @@ def table(report: Report, first: int) -> str:
         ),
         "",
     ]
-    width = max(len(name) for name in report.as_json()["faults_fired"])  # type: ignore[attr-defined]
-    lines += [
-        f"{name:{width}}  {count:>9}" for name, count in report.as_json()["faults_fired"].items()
-    ]  # type: ignore[attr-defined]
+    fired = cast(dict[str, int], report.as_json()["faults_fired"])
+    width = max(len(name) for name in fired)
+    lines += [f"{name:{width}}  {count:>9}" for name, count in fired.items()]
     lines.append("")
     lines += [f"NEVER FIRED: {name}" for name in report.silent]
     for seed, text in report.failures:

@@ -138,13 +138,14 @@ class RandomConditions(Conditions):
         if fault is None and self._loss and rng.random() < self._loss:
             fault = Fault.DROP
         late_s = 0.0
-        if (
-            fault is None
-            and self._targets
-            and (delay_s := self._targeted_delay(sim.now, sender.name, to, envelope))
-        ):
-            self.fired[Fault.TARGETED] += 1
-            fault, late_s = (Fault.DROP, 0.0) if delay_s < 0 else (None, delay_s * rng.random())
+        if fault is None and self._targets:
+            delay_s = self._targeted_delay(sim.now, sender.name, to, envelope)
+            if delay_s:
+                self.fired[Fault.TARGETED] += 1
+                if delay_s < 0:
+                    fault = Fault.DROP
+                else:
+                    late_s = delay_s * rng.random()
         if fault is not None:
             self.fired[fault] += 1
             sim.refusals.silent(*pair)

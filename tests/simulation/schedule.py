@@ -544,11 +544,11 @@ class Schedule:
     def _join(self) -> None:
         node = self.sim.nodes[self._any()]
         rng = self._rng
-        if node.awake and (listed := sorted(node.register.packs)):
+        if node.awake and node.register.packs:
+            listed = sorted(node.register.packs)
             txn = self._begin(node)
-            node.join(
-                txn, rng.sample(listed, rng.choice((len(listed), rng.randint(1, len(listed)))))
-            )
+            count = rng.choice((len(listed), rng.randint(1, len(listed))))
+            node.join(txn, rng.sample(listed, count))
 
     def _sweep(self) -> None:
         self.sim.after(self._rng.choice((0.005, 0.1)) * self._rng.random(), self._revive)
@@ -561,9 +561,8 @@ class Schedule:
         node = self.sim.nodes[self._any()]
         reference = self.sim.invariants.reference
         if node.awake:
-            unreached = reference.objects(node.register.packs) - reference.reached(
-                node.register.refs
-            )
+            stored = reference.objects(node.register.packs)
+            unreached = stored - reference.reached(node.register.refs)
             words = [
                 word for word in ("main", "topic", *self._submitted) if pack(word).name in unreached
             ]
@@ -679,7 +678,8 @@ class Schedule:
             and sum(nodes[name].up for name in known) < node.register.voters.majority
         ):
             for other in (nodes[name] for name in self.sim.invariants.reference.voters.nodes):
-                if other.open and (later := moved(node.register.voters, other.status())):
+                later = moved(node.register.voters, other.status()) if other.open else None
+                if later:
                     node.catch_up(later.committed.version, later.voters.nodes, later.committed)
 
     # ------------------------------------------------------------ the end

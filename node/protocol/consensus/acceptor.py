@@ -76,11 +76,9 @@ class AcceptorRecord:
         commit that is not in the journal yet (J1)."""
         if written.promised < self.promised:
             return self
-        return (
-            written.at(self.committed)
-            if written.committed.version < self.committed.version
-            else written
-        )
+        if written.committed.version < self.committed.version:
+            return written.at(self.committed)
+        return written
 
 
 class WriteVerdict(Enum):
@@ -187,20 +185,16 @@ class RejoinOp:
     def on(self, record: AcceptorRecord) -> tuple[AcceptorRecord, WriteVerdict]:
         accepted = record.accepted
         if self.accepted is not None and self.accepted.ballot >= record.accepted_ballot:
-            if (
-                accepted is not None
-                and self.accepted.ballot == accepted.ballot
-                and self.accepted != accepted
-            ):
+            same_ballot = accepted is not None and self.accepted.ballot == accepted.ballot
+            if same_ballot and self.accepted != accepted:
                 return record, WriteVerdict.DIVERGENT
-            if self.accepted.base.version > record.committed.version:
+            base = self.accepted.base
+            if base.version > record.committed.version:
                 return record, WriteVerdict.MOVED
-            if (
-                self.accepted.base.version == record.committed.version
-                and self.accepted.base != record.committed
-            ):
+            if base.version == record.committed.version and base != record.committed:
                 return record, WriteVerdict.DIVERGENT
             accepted = self.accepted
+
         promised = max(record.promised, self.promised, accepted.ballot if accepted else NO_BALLOT)
         after = AcceptorRecord(promised, accepted, record.committed)
         return after, WriteVerdict.REPEATED if after == record else WriteVerdict.DONE

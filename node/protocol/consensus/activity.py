@@ -17,14 +17,15 @@ class Activity:
 
     def __init__(self, reach: Reach, timing: Timing) -> None:
         self.delay_s = 0.0
-        """How much longer every short wait lasts, because the voters are distant or short of CPU
-        time."""
+        """What is added to every short wait, because voters are distant or short of CPU time."""
         self.keepalive_at = math.inf
         self._reach = reach
         self._timing = timing
-        self._began_at = self._answered_at = self._quorum_at = self._excused_at = (
-            self._extended_at
-        ) = -math.inf
+        self._began_at = -math.inf
+        self._answered_at = -math.inf
+        self._quorum_at = -math.inf
+        self._excused_at = -math.inf
+        self._extended_at = -math.inf
         self.answer_s = 0.0
         """How long the latest promise or vote took."""
         self._working: dict[NodeId, float] = {}
@@ -42,14 +43,15 @@ class Activity:
         claim early (C13). Any later, the keepalive would miss the shortest waits of rivals and
         voters (C7, C11)."""
         self._excused_at = now + extra_s if extra_s else -math.inf
-        self._began_at = self._answered_at = now
-        self.keepalive_at = (
-            now + self._timing.keepalive_s + min(self.delay_s, self._timing.keepalive_s)
-        )
+        self._began_at = now
+        self._answered_at = now
+        interval_s = self._timing.keepalive_s
+        self.keepalive_at = now + interval_s + min(self.delay_s, interval_s)
         self._working = {}
 
     def on_answer(self, now: float) -> None:
-        self._answered_at, self.answer_s = now, max(now - self._began_at, 0.0)
+        self._answered_at = now
+        self.answer_s = max(now - self._began_at, 0.0)
 
     def on_quorum(self, now: float) -> None:
         self._quorum_at = now
@@ -81,11 +83,9 @@ class Activity:
             for peer in self._reach.peers
         ]
         times = sorted((now, *times), reverse=True)
-        return (
-            max(times[needed - 1], min(now, self._excused_at))
-            if needed <= len(times)
-            else -math.inf
-        )
+        if needed > len(times):
+            return -math.inf
+        return max(times[needed - 1], min(now, self._excused_at))
 
     def progresses(self, answered: Container[NodeId], needed: int, now: float) -> bool:
         return (
@@ -108,20 +108,20 @@ class Activity:
         timing = self._timing
         if now < self.keepalive_at:
             return False
+
         if self.awaited(answered, needed):
-            alive = (
-                now < max(self.heard_at(answered, needed, now), self._quorum_at) + self._trusted_s
-            )
+            heard_at = max(self.heard_at(answered, needed, now), self._quorum_at)
+            alive = now < heard_at + self._trusted_s
         elif self._reach.has_spare:
             alive = now < self._answered_at + 2 * self.answer_s + self._trusted_s
         else:
             # The peers may reach a voter that this node cannot.
             alive = now < self._answered_at + timing.limit_s / 2
-        self.keepalive_at = now + (
-            timing.keepalive_s
-            if alive or now < self._began_at + self._trusted_s
-            else timing.resend_s
-        )
+
+        if alive or now < self._began_at + self._trusted_s:
+            self.keepalive_at = now + timing.keepalive_s
+        else:
+            self.keepalive_at = now + timing.resend_s
         return alive
 
     # ------------------------------------------------------------ another node's ballot
@@ -132,8 +132,7 @@ class Activity:
 
     @property
     def rival_until(self) -> float:
-        """Until this time, a rival's round counts as working, and this node does not interrupt
-        it."""
+        """Until this time, a rival's round counts as working, and is not interrupted."""
         return self._rival_heard_at + self._trusted_s
 
     def is_distant(self, rival: NodeId) -> bool:

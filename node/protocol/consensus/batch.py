@@ -46,15 +46,13 @@ class Pending:
     """The ID of the current attempt. The first attempt uses ``submitted.request.txn``."""
     tries: int = 1
     alone: bool = False
-    """Whether the request gets a change of its own, because it is large or its batch was voted
-    down."""
+    """Whether the request gets its own change, because it is large or its batch was voted down."""
     answered: bool = False
     """Whether the client was already told ``unknown``.
     If so, the final outcome is recorded but not sent."""
     rejections: tuple[tuple[RefName, str], ...] = ()
     withdrawn: bool = False
-    """Whether the request must not be proposed again, because its client has left or lost its
-    right."""
+    """Whether the client has left or lost its right, so the request must not be proposed again."""
     delegated_in: int = 0
     """The most recent round in which this node delegated the request to the round's owner."""
 
@@ -65,17 +63,18 @@ class Pending:
         return self.submitted.in_round is not None
 
     def writes_first(self, me: NodeId) -> bool:
-        """Whether the coordinator must have this request in its journal before any peer receives it
-        (C15)."""
-        return self.submitted.write_first or (
-            self.submitted.request.node != me and not self.from_peer
-        )
+        """Whether the coordinator must journal this request before any peer receives it (C15)."""
+        if self.submitted.write_first:
+            return True
+        return self.submitted.request.node != me and not self.from_peer
 
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
         txn = submitted.request.txn
         tries = submitted.tries
-        return cls(submitted, TxnId(f"{txn}.{tries}") if tries > 1 else txn, tries)
+        if tries > 1:
+            txn = TxnId(f"{txn}.{tries}")
+        return cls(submitted, txn, tries)
 
     def again(self, *, alone: bool = False) -> "Pending":
         """Returns the same request with a new id, for a new change.
@@ -92,8 +91,7 @@ class Pending:
 
 @dataclass(slots=True)
 class Batch:
-    """The result of ``form``: the change, the requests in it, and the requests rejected before any
-    vote."""
+    """The result of ``form``: the change, its requests, and those rejected before any vote."""
 
     change: Change | None = None
     included: list[Pending] = field(default_factory=list)
@@ -107,13 +105,15 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     batch = Batch()
     draft = Draft(register.refs, register.head)
     requests: list[Request] = []
-    change_bytes = inline_bytes = 0
+    change_bytes = 0
+    inline_bytes = 0
     kind = ChangeKind.UPDATE
     for n, pending in enumerate(queue):
         asked = pending.submitted
         if asked.list_version is not None and asked.list_version < register.labeled:
             batch.rejected.append((pending, Reason.RELABELED.sentence()))
             continue
+
         if asked.kind not in _SHARED or pending.alone:
             if requests:
                 batch.left += queue[n:]
@@ -123,20 +123,25 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
                 batch.left += queue[n + 1 :]
                 return batch
             continue
+
         change_bytes += sum(len(update.ref) + UPDATE_BYTES for update in asked.request.updates)
-        change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds) if asked.request.lfs else 0
+        if asked.request.lfs:
+            change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds)
         inline_bytes += asked.inline_bytes
-        full = len(requests) >= REQUESTS_PER_CHANGE_MAX or change_bytes > CHANGE_BYTES_MAX
+        full = (
+            len(requests) >= REQUESTS_PER_CHANGE_MAX
+            or change_bytes > CHANGE_BYTES_MAX
+            or inline_bytes > INLINE_TOTAL_BYTES_MAX
+        )
         # If two first pushes use different object formats, the later push is deferred to the next
         # change and refused then.
-        rivals = register.takes_any_format and register.refuses_packs(
-            [p for r in (*requests, asked.request) for p in r.packs]
+        mixes_formats = register.takes_any_format and register.refuses_packs(
+            [pack for each in (*requests, asked.request) for pack in each.packs]
         )
-        if requests and (
-            full or inline_bytes > INLINE_TOTAL_BYTES_MAX or asked.kind is not kind or rivals
-        ):
+        if requests and (full or asked.kind is not kind or mixes_formats):
             batch.left += queue[n:]
             break
+
         request = _fit(register, draft, pending, batch)
         if request is not None:
             kind = asked.kind
@@ -151,14 +156,8 @@ def _change(
     register: Register, kind: ChangeKind, requests: tuple[Request, ...], name: str = ""
 ) -> Change:
     """Builds a change, including the digest of the register's value after the change (K6)."""
-    parts = (
-        register.repository,
-        register.position,
-        kind,
-        requests,
-        name,
-        register.voters if name else None,
-    )
+    voters = register.voters if name else None
+    parts = (register.repository, register.position, kind, requests, name, voters)
     return Change(*parts, register.value_after(Change(*parts)))
 
 
@@ -166,15 +165,13 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     asked = pending.submitted
     request: Request | None = replace(asked.request, txn=pending.txn)
     creates = asked.kind is ChangeKind.CREATE
+    deleted_meanwhile = asked.after not in (None, register.deleted_at_version)
     if asked.kind in _SHARED:
         request = _fit(register, draft, pending, batch)
     elif creates and register.exists:
         batch.rejected.append((pending, Reason.REPOSITORY_EXISTS.sentence(register.name)))
         return
-    elif (creates or asked.kind is ChangeKind.DELETE) and asked.after not in (
-        None,
-        register.deleted_at_version,
-    ):
+    elif (creates or asked.kind is ChangeKind.DELETE) and deleted_meanwhile:
         batch.rejected.append(
             (pending, "a repository of this name was deleted a moment ago, try again")
         )
@@ -184,10 +181,11 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
         return
     if request is None:
         return
+
     change = _change(register, asked.kind, (request,), asked.name)
-    if (asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK) and (
-        reason := register.refuses(change)
-    ):
+    needs_check = asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK
+    reason = register.refuses(change) if needs_check else None
+    if reason:
         batch.rejected.append((pending, reason))
     else:
         batch.change = change
@@ -216,12 +214,14 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
+
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
-    if refused and (asked.atomic or not fitting):
-        pending.rejections = tuple(refused)
-        batch.rejected.append((pending, refused[0][1]))
-        return None
     pending.rejections = tuple(refused)
+    if refused and (asked.atomic or not fitting):
+        _, first_reason = refused[0]
+        batch.rejected.append((pending, first_reason))
+        return None
+
     for update in fitting:
         draft.apply(update)
     head = asked.request.head if HEAD not in dict(refused) else None

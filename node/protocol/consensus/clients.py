@@ -62,8 +62,7 @@ class Doubt:
 
 @dataclass(slots=True)
 class PendingAnswer:
-    """An answer to the clients of a decided change, delayed briefly to collect the remaining
-    votes."""
+    """An answer to the clients of a decided change, delayed briefly for the remaining votes."""
 
     proposal: Proposal
     pendings: list[Pending]
@@ -149,8 +148,7 @@ class Clients:
         return [self.refuse(pending, reason) for pending in hopeless]
 
     def put_back(self, pending: Pending) -> None:
-        """Returns a request to the front of the queue, because its change cannot be proposed
-        yet."""
+        """Returns a request that cannot be proposed yet to the front of the queue."""
         self._queue.insert(0, pending)
 
     def take(self, wanted: Callable[[Pending], bool]) -> list[Pending]:
@@ -162,7 +160,8 @@ class Clients:
         """Refuses a queued request whose client has left.
         If it is in doubt, it is refused when it returns to the queue."""
         for pending in chain(self._queue, self.doubt.pendings if self.doubt else ()):
-            pending.withdrawn |= pending.submitted.request.txn == txn
+            if pending.submitted.request.txn == txn:
+                pending.withdrawn = True
         return self._refuse_withdrawn()
 
     def _refuse_withdrawn(self) -> list[Answer]:
@@ -173,26 +172,30 @@ class Clients:
 
     def proposes(self, txn: TxnId) -> bool:
         """Whether the request is part of the change in doubt."""
-        return self.doubt is not None and any(
-            each.submitted.request.txn == txn for each in self.doubt.pendings
-        )
+        if self.doubt is None:
+            return False
+        return any(each.submitted.request.txn == txn for each in self.doubt.pendings)
 
     def retry(self, pending: Pending) -> list[Answer]:
         """Queues a retry of a request that was delegated but not committed."""
-        return self.add(pending) + self._refuse_withdrawn() + self.fail_fast()
+        answers = self.add(pending)
+        answers += self._refuse_withdrawn()
+        answers += self.fail_fast()
+        return answers
 
     def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
-        """Forms the next change from the queue, and refuses requests that cannot be part of it
-        (C1)."""
+        """Forms the next change from the queue, and refuses requests that cannot join it (C1)."""
         least_s = self._timing.prepare_s * 0.2
         answers = self._refuse_withdrawn()
         fresh, late = _split(
             self._queue, lambda pending: pending.submitted.deadline_at - now >= least_s
         )
         answers += (self.refuse(each, _LATE) for each in late)
+
         # A batch uses its earliest deadline, and a large request needs its own deadline.
         for pending in fresh:
-            pending.alone |= pending.submitted.request.update_count > self._timing.updates_in_time
+            if pending.submitted.request.update_count > self._timing.updates_in_time:
+                pending.alone = True
         batch = form(register, fresh)
         self._queue = batch.left
         answers += (
@@ -206,12 +209,10 @@ class Clients:
         self.doubt = Doubt(change, pendings, proposal)
 
     def on_not_accepted(self) -> None:
-        """Requeues the requests of a change that was never sent and never accepted, not even by
-        this node."""
+        """Requeues the requests of a change that was neither sent nor accepted by this node."""
         if self.doubt is not None:
-            self._queue = [
-                each if each.from_peer else each.again() for each in self.doubt.pendings
-            ] + self._queue
+            requeued = [each if each.from_peer else each.again() for each in self.doubt.pendings]
+            self._queue = requeued + self._queue
             self.doubt = None
 
     def on_given_up(self, proposal: Proposal) -> None:
@@ -232,18 +233,15 @@ class Clients:
         if event.change.base.version > doubt.change.base.version:
             return self._skipped(doubt)
         if event.change.position != doubt.change.position:
-            doubt.reason = (
-                doubt.reason
-                or f"another change took its place at version {event.register.position.version}"
-            )
+            version = event.register.position.version
+            doubt.reason = doubt.reason or f"another change took its place at version {version}"
             self.grant_time(doubt.pendings, now)
             return self.on_aborted(now)
+
         self.doubt = None
-        answer_at = (
-            now + self._timing.grace_s
-            if counted and event.change.kind is not ChangeKind.HANDOVER
-            else now
-        )
+        answer_at = now
+        if counted and event.change.kind is not ChangeKind.HANDOVER:
+            answer_at += self._timing.grace_s
         self._pending_answers.append(
             PendingAnswer(counted or doubt.proposal, doubt.pendings, event.certificate, answer_at)
         )
@@ -268,18 +266,18 @@ class Clients:
         A quorum was working at ``now`` (C14)."""
         for pending in pendings:
             submitted = pending.submitted
-            deadline_at = min(
-                now + self._timing.of(submitted.request).prepare_s, submitted.patient_until
-            )
+            prepare_s = self._timing.of(submitted.request).prepare_s
+            deadline_at = min(now + prepare_s, submitted.patient_until)
             if deadline_at > submitted.deadline_at:
                 pending.submitted = replace(submitted, deadline_at=deadline_at)
 
     def on_working(self, now: float) -> None:
-        self.grant_time(self._queue + self.doubt.pendings if self.doubt else self._queue, now)
+        self.grant_time(self._queue, now)
+        if self.doubt:
+            self.grant_time(self.doubt.pendings, now)
 
     def on_yes(self, sender: NodeId, vote: Vote) -> None:
-        """Records a further yes vote, so that the answer for an already decided change can name
-        that voter."""
+        """Records a late yes vote, so that the answer for a decided change can name that voter."""
         for answer in self._pending_answers:
             if vote.ballot == answer.proposal.ballot:
                 answer.proposal.yes[sender] = vote
@@ -293,18 +291,20 @@ class Clients:
             return []
         refused_by_vote = bool(doubt.proposal.noes)
         hopeful = not doubt.fruitless or (refused_by_vote and len(doubt.pendings) > 1)
-        again, over = _split(
-            doubt.pendings,
-            lambda each: (
-                hopeful
-                and not (each.answered or each.from_peer)
-                and each.submitted.deadline_at > now
-            ),
-        )
-        self._queue = [pending.again(alone=refused_by_vote) for pending in again] + self._queue
-        return [
-            self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason) for each in over
-        ] + self.fail_fast()
+
+        def may_retry(pending: Pending) -> bool:
+            if pending.answered or pending.from_peer:
+                return False
+            return hopeful and pending.submitted.deadline_at > now
+
+        retried, aborted = _split(doubt.pendings, may_retry)
+        self._queue = [pending.again(alone=refused_by_vote) for pending in retried] + self._queue
+        answers = [
+            self._answer(OutcomeKind.ABORTED, each, doubt.proposal, doubt.reason)
+            for each in aborted
+        ]
+        answers += self.fail_fast()
+        return answers
 
     # ------------------------------------------------------------ time
 
@@ -314,7 +314,9 @@ class Clients:
         answers = self._answer_decided(now) if self._pending_answers else []
         if self._queue:
             answers += self._refuse_late(now, why_queued)
-        return answers + self._admit_doubt(now) if self.doubt else answers
+        if self.doubt:
+            answers += self._admit_doubt(self.doubt, now)
+        return answers
 
     @property
     def deadlines(self) -> list[float]:
@@ -345,26 +347,17 @@ class Clients:
         )
         return [self.refuse(pending, why_queued()) for pending in late]
 
-    def _admit_doubt(self, now: float) -> list[Answer]:
-        """Answers ``unknown`` to each client whose change is still in doubt after the abort
-        deadline."""
+    def _admit_doubt(self, doubt: Doubt, now: float) -> list[Answer]:
+        """Answers ``unknown`` to each client whose abort deadline has passed."""
         answers: list[Answer] = []
-        if self.doubt is not None:
-            for pending in self.doubt.pendings:
-                if (
-                    not pending.answered
-                    and now >= pending.submitted.deadline_at + self._timing.abort_s
-                ):
-                    pending.answered = True
-                    reason = self.doubt.reason or shortfall(self.doubt.proposal, self._reach)
-                    answers.append(
-                        self._answer(OutcomeKind.UNKNOWN, pending, self.doubt.proposal, reason)
-                    )
-            # A delegated request needs no second answer: its sender resolves an unknown outcome by
-            # itself.
-            self.doubt.pendings = [
-                each for each in self.doubt.pendings if not (each.answered and each.from_peer)
-            ]
+        for pending in doubt.pendings:
+            if not pending.answered and now >= pending.submitted.deadline_at + self._timing.abort_s:
+                pending.answered = True
+                reason = doubt.reason or shortfall(doubt.proposal, self._reach)
+                answers.append(self._answer(OutcomeKind.UNKNOWN, pending, doubt.proposal, reason))
+
+        # A delegated request needs no second answer: its sender resolves an unknown outcome itself.
+        doubt.pendings = [each for each in doubt.pendings if not (each.answered and each.from_peer)]
         return answers
 
     def _answer(
@@ -381,7 +374,11 @@ class Clients:
 
 def _split(things: list[T], holds: Callable[[T], bool]) -> tuple[list[T], list[T]]:
     """Splits the items into those that satisfy the predicate, and the rest."""
-    parts: tuple[list[T], list[T]] = ([], [])
+    matching: list[T] = []
+    rest: list[T] = []
     for thing in things:
-        parts[not holds(thing)].append(thing)
-    return parts
+        if holds(thing):
+            matching.append(thing)
+        else:
+            rest.append(thing)
+    return matching, rest

@@ -95,6 +95,7 @@ from node.protocol.timing import Timing
 from node.protocol.unset import UNSET
 
 _BETWEEN_CLAIMS = (State.IDLE, State.WAITING)
+_COUNTING_VOTES = (State.PREPARING, State.ABORTING)
 _UNDER_WAY = (
     State.CLAIMING,
     State.LEARNING,
@@ -136,22 +137,25 @@ class Coordinator:
         self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
         self._turns = Turns(self._reach, self._clients, self._activity, timing, spread)
         self._early_claims = EarlyClaims(timing)
+
         self._intake: Intake | None = None
         self._busy_until = -math.inf
         """Until this time, this node delegates its requests to the owner of the round instead of
         claiming one (C9)."""
+
         self._incarnation = incarnation
         self._incarnations = incarnations
         self._departed = departed
         self._abstains = abstention(me, register.voters, departed)
         self._readiness: Readiness | None = None
+
         self._settling = False
         self._ending: int | None = None
         """While a transaction lookup is ending all rounds (C12), the last round that this node
         claimed before the lookup."""
+
         self._ballot = record.promised
-        """The ballot of the latest attempt in this node's round, or else the last promised
-        ballot."""
+        """The latest attempt in this node's round, or else the last promised ballot."""
         self._seen_round = record.promised.round
         self._promises = Promises()
         self._claim_sent = False
@@ -160,6 +164,7 @@ class Coordinator:
         self._disk_refuses = False
         """Whether this node's journal has refused a write, and accepted nothing since.
         Such a node writes first (C15)."""
+
         self._learn_to = 0
         self._found: Accepted | None = None
         self._proposal: Proposal | None = None
@@ -205,20 +210,17 @@ class Coordinator:
             case SetAside():
                 self._set_aside(str(event))
             case Suspected():
-                recovered = self._reach.suspected.difference(event.nodes)
-                if self._activity.delay_s and recovered.intersection(self.register.voters.nodes):
-                    self._resend_now(now)
-                self._reach.suspected = event.nodes
-                self._out += self._clients.fail_fast()
-                self._count(now)
+                self._on_suspected(event, now)
             case Ready(node, base) if self._readiness is not None:
                 self._readiness.confirm(node, base)
             case _:
                 pass
+
         if self.busy and self.state is not State.DECIDING:  # the decision comes next
             self._on_time(now)
             self._work(now)
             self._wake(now)
+
         out = self._out
         self._out = []
         return out
@@ -259,11 +261,12 @@ class Coordinator:
         return self._ballot
 
     def progresses(self, now: float) -> bool:
-        """Whether a round is known to be working, so that waiting for its change is worthwhile
-        (C14)."""
-        return (
-            self.state in _UNDER_WAY and self._activity.progresses(*self._tally(), now)
-        ) or self._rival_may_decide(now)
+        """Whether a round is known to be working, so that its change is worth a wait (C14)."""
+        if self.state in _UNDER_WAY:
+            answered, needed = self._tally()
+            if self._activity.progresses(answered, needed, now):
+                return True
+        return self._rival_may_decide(now)
 
     def waits_for(self, txn: TxnId) -> str:
         """Describes what a request is waiting for, for its client."""
@@ -273,13 +276,11 @@ class Coordinator:
             return f"{owner}, which is coordinating this repository"
         if self.state in _BETWEEN_CLAIMS:
             return "another node's change to this repository"
-        if (
-            proposal is not None
-            and proposal.kind is ProposalKind.NEW
-            and not self._clients.proposes(txn)
-        ):
+        proposes_new = proposal is not None and proposal.kind is ProposalKind.NEW
+        if proposes_new and not self._clients.proposes(txn):
             return "an earlier change to this repository"
-        awaited = self._activity.awaited(*self._tally())
+        answered, needed = self._tally()
+        awaited = self._activity.awaited(answered, needed)
         return f"the vote of {' or '.join(awaited)}" if awaited else "this node's disk"
 
     def __repr__(self) -> str:
@@ -295,20 +296,18 @@ class Coordinator:
         pending = Pending.of(event)
         if event.in_round is not None and not self._admit(pending, event.in_round):
             return
-        self._early_claims.on_submitted(
-            None if self.state in _BETWEEN_CLAIMS else self.last_round, now
-        )
+        held_round = None if self.state in _BETWEEN_CLAIMS else self.last_round
+        self._early_claims.on_submitted(held_round, now)
+
         rival = self.record.in_doubt is not None and self.record.accepted_ballot.node != self.me
         if rival:
             self._early_claims.on_contention(now)
         if event.may_delegate and (rival or self._delegations.waiting):
             self._busy_until = now + self._timing.busy_s
+
         if self.state is State.SET_ASIDE:
-            self._out.append(
-                clients.refuse(
-                    pending, "this replica is set aside; another node can take the write"
-                )
-            )
+            reason = "this replica is set aside; another node can take the write"
+            self._out.append(clients.refuse(pending, reason))
         elif self._abstains is not None:
             self._out.append(clients.refuse(pending, self._abstains.sentence()))
         else:
@@ -330,16 +329,15 @@ class Coordinator:
         ):
             reason = "this node may have received the request before"
             self._out.append(self._clients.refuse(pending, reason, OutcomeKind.UNKNOWN))
-        elif (
-            in_round != self._ballot.round
-            or self.state in _BETWEEN_CLAIMS
-            or len(intake.taken) >= INTAKE_MAX
-        ):
+            return False
+
+        round_ended = in_round != self._ballot.round or self.state in _BETWEEN_CLAIMS
+        if round_ended or len(intake.taken) >= INTAKE_MAX:
             self._out.append(self._clients.refuse(pending, _ROUND_ENDED))
-        else:
-            intake.taken.add(pending.txn)
-            return True
-        return False
+            return False
+
+        intake.taken.add(pending.txn)
+        return True
 
     def _work(self, now: float) -> None:
         """Proposes pending work if this node owns the round.
@@ -347,30 +345,26 @@ class Coordinator:
         if self.state is State.OWNING and self._ending == self.last_round:
             self._pause(now)  # another voter's delegation for this round may still be in transit
         if self.state is State.OWNING and self._ending is not None:
-            self._issue(
-                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
-            )
+            self._issue_none(self.register.position, now)
         if self.state is State.OWNING and self._delegations.recalling:
-            self._issue(
-                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
-            )
+            self._issue_none(self.register.position, now)
         if self.state is State.OWNING and self._clients.queued:
             self._issue_next(now)
         if self.state is State.OWNING and self._settling:
-            self._issue(
-                ProposalKind.NONE, self.register.position, None, now + self._timing.prepare_s, now
-            )
+            self._issue_none(self.register.position, now)
         if self.state not in _BETWEEN_CLAIMS:
             return
+
         rival_works = now < self._activity.rival_until
         if now < self._busy_until or rival_works:
             self._delegate_queued(now)
         if self.state is State.IDLE and rival_works and self._needs_round:
             self._pause(now)
-        if self.state is State.WAITING and now < self._turns.pause_end(
-            self.record, self._seen_round
-        ):
-            return
+        if self.state is State.WAITING:
+            pause_ends_at = self._turns.pause_end(self.record, self._seen_round)
+            if now < pause_ends_at:
+                return
+
         if not self._needs_round:
             if self.state is State.WAITING:
                 self._move(Trigger.REST)
@@ -392,10 +386,13 @@ class Coordinator:
             self._pause(now)
 
     def _claim_early(self, now: float) -> None:
-        """Claims a round for a push that has not arrived yet, unless the repository is in use
-        (C13)."""
-        idle = self.state is State.IDLE and not self.busy and self.record.in_doubt is None
-        idle = idle and now >= self._activity.rival_until
+        """Claims a round for an announced push, unless the repository is in use (C13)."""
+        idle = (
+            self.state is State.IDLE
+            and not self.busy
+            and self.record.in_doubt is None
+            and now >= self._activity.rival_until
+        )
         able = self._abstains is None and self._reach.alive >= self._reach.quorum
         if idle and able and self._early_claims.allowed(now):
             self._turns.losses = 0
@@ -406,14 +403,14 @@ class Coordinator:
         """Promise a new highest round locally, and ask the peers for their promises meanwhile (C2,
         C15). The round number grows by one more for each lost claim. So if two nodes claim at once,
         the node that has lost more often wins (C7)."""
-        if self.state is State.IDLE or self.state is State.WAITING:
+        if self.state in _BETWEEN_CLAIMS:
             self._move(Trigger.WORK)
         # Each voter set has its own rounds (P11).
         self._seen_round = max(self._seen_round, self.register.voters.first_round)
-        self._seen_round = (
-            max(self._seen_round, self.record.promised.round) + 1 + self._turns.losses
-        )
+        next_round = max(self._seen_round, self.record.promised.round) + 1
+        self._seen_round = next_round + self._turns.losses
         self._ballot = Ballot(self._seen_round, self.me, 0)
+
         if self._intake is None or len(self._intake.taken) >= INTAKE_MAX // 2:
             self._intake = Intake(self._seen_round)
         self._promises = Promises()
@@ -421,6 +418,7 @@ class Coordinator:
         self._claim_sent = False
         self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
         self._activity.begin(now)
+
         self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
         if not self._disk_refuses:
             self._send_claim(now)
@@ -429,21 +427,19 @@ class Coordinator:
         """Propose one change with all waiting requests that fit into it (C1)."""
         batch, refusals = self._clients.next_batch(self.register, now)
         self._out += refusals
-        if batch.change is not None:
-            handover = batch.change.requests[0].handover
-            if handover and not self._ready(batch.included[0], handover.new, now):
-                return
-            deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
-            write_first = any(each.writes_first(self.me) for each in batch.included)
-            proposal = self._issue(
-                ProposalKind.NEW,
-                batch.change.base,
-                batch.change,
-                deadline_at,
-                now,
-                write_first=write_first,
-            )
-            self._clients.on_proposed(batch.change, batch.included, proposal)
+        change = batch.change
+        if change is None:
+            return
+        handover = change.requests[0].handover
+        if handover and not self._ready(batch.included[0], handover.new, now):
+            return
+
+        deadline_at = min(pending.submitted.deadline_at for pending in batch.included)
+        write_first = any(pending.writes_first(self.me) for pending in batch.included)
+        proposal = self._issue(
+            ProposalKind.NEW, change.base, change, deadline_at, now, write_first=write_first
+        )
+        self._clients.on_proposed(change, batch.included, proposal)
 
     def _ready(self, pending: Pending, new: VoterSet, now: float) -> bool:
         """Whether a majority of the new voters has caught up to the base version (P3).
@@ -453,11 +449,12 @@ class Coordinator:
         if readiness is None or (readiness.txn, readiness.base) != (pending.txn, base):
             # The old voters must write the last commit, and then the new ones. Each takes about as
             # long as a vote.
-            within_s = min(
-                self._timing.ready_s + 3 * self._activity.answer_s, self._timing.limit_s / 4
-            )
-            readiness = self._readiness = Readiness(pending.txn, base, new, now + within_s)
+            expected_s = self._timing.ready_s + 3 * self._activity.answer_s
+            within_s = min(expected_s, self._timing.limit_s / 4)
+            readiness = Readiness(pending.txn, base, new, now + within_s)
+            self._readiness = readiness
             self._out.append(CheckReadiness(new, base, within_s))
+
         if readiness.reached:
             return True
         if now < readiness.deadline_at:
@@ -471,6 +468,10 @@ class Coordinator:
             self._out.append(self._clients.refuse(pending, reason))
             self._issue_next(now)
         return False
+
+    def _issue_none(self, base: Position, now: float) -> None:
+        """Propose "no change" on ``base``."""
+        self._issue(ProposalKind.NONE, base, None, now + self._timing.prepare_s, now)
 
     def _issue(
         self,
@@ -490,23 +491,24 @@ class Coordinator:
         resend_at = now + self._timing.resend_s
         voters = self.register.voters
         # A majority decides a handover, whatever the quorum (P10).
-        quorum = (
-            voters.majority if change and change.kind is ChangeKind.HANDOVER else self._reach.quorum
-        )
+        is_handover = change is not None and change.kind is ChangeKind.HANDOVER
+        quorum = voters.majority if is_handover else self._reach.quorum
+
         self._readiness = None
         proposal = Proposal(
-            kind,
-            self._ballot,
-            base,
-            change,
-            quorum,
-            deadline_at,
-            resend_at,
-            position,
+            kind=kind,
+            ballot=self._ballot,
+            base=base,
+            change=change,
+            quorum=quorum,
+            deadline_at=deadline_at,
+            resend_at=resend_at,
+            position=position,
             voters=voters,
         )
         self._proposal = proposal
         self._activity.begin(now, self._timing.extra_s(change))
+
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
         if self._reach.has_spare and not (self._disk_refuses or write_first):
             self._open_vote(proposal, now)
@@ -524,12 +526,8 @@ class Coordinator:
         if self.state is not State.CLAIMING or promise.ballot != self._ballot:
             self._note(f"promise of {sender} at {promise.ballot} is late")
             unused = self.state is State.OWNING and promise.ballot == self._ballot
-            if (
-                unused
-                and (found := promise.accepted)
-                and found.change
-                and found.base == self.register.position
-            ):
+            found = promise.accepted
+            if unused and found and found.change and found.base == self.register.position:
                 # An early claim has interrupted that change, and no request may come to end it
                 # (C13).
                 self._settling = True
@@ -560,13 +558,8 @@ class Coordinator:
         elif highest.version > here.version:
             self._learn_to = highest.version
             self._move(Trigger.BEHIND)
-            self._out.append(
-                CatchUp(
-                    highest.version,
-                    self._promises.at_least(highest.version),
-                    known_committed=highest,
-                )
-            )
+            holders = self._promises.at_least(highest.version)
+            self._out.append(CatchUp(highest.version, holders, known_committed=highest))
         else:
             self._examine(now)
 
@@ -578,7 +571,7 @@ class Coordinator:
         if top is not None and top.change is not None:
             self._stage(top)
         elif self._settling or self._clients.doubt or self._promises.changes_on(here):
-            self._issue(ProposalKind.NONE, here, None, now + self._timing.prepare_s, now)
+            self._issue_none(here, now)
         else:
             self._move(Trigger.CLEAR)
 
@@ -587,26 +580,22 @@ class Coordinator:
         self._found = found
         holders, packs = self._promises.objects_of(found.change.position.digest)
         self._move(Trigger.FOUND)
-        self._out.append(
-            StageObjects(found.change, tuple(node for node in holders if node != self.me), packs)
-        )
+        peers = tuple(node for node in holders if node != self.me)
+        self._out.append(StageObjects(found.change, peers, packs))
 
     def _on_staged(self, event: ObjectsStaged, now: float) -> None:
+        if self.state is not State.STAGING:
+            return
         found = self._found.change if self._found else None
-        if (
-            self.state is not State.STAGING
-            or found is None
-            or found.position.digest != event.digest
-        ):
+        if found is None or found.position.digest != event.digest:
             return
         if event.problem:
             # No reachable node still has the objects, so propose nothing and claim again (C3).
             self._note(f"objects of the found change: {event.problem}")
             self._pause(now)
         else:
-            self._issue(
-                ProposalKind.FOUND, found.base, found, now + self._timing.of(found).prepare_s, now
-            )
+            deadline_at = now + self._timing.of(found).prepare_s
+            self._issue(ProposalKind.FOUND, found.base, found, deadline_at, now)
 
     # ------------------------------------------------------------ votes
 
@@ -635,20 +624,20 @@ class Coordinator:
         return incarnation >= latest
 
     def _record_incarnations(self, table: Incarnations) -> None:
-        """Record newer incarnations, and drop the promises and votes that came from older
-        incarnations (R4)."""
+        """Record newer incarnations, and drop the promises and votes of older ones (R4)."""
         known = merged(self._incarnations, table)
         if known == self._incarnations:
             return
         self._incarnations = known
         if self.state is State.CLAIMING:
             self._promises.drop_older(known)
-        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
+        if self._proposal is not None and self.state in _COUNTING_VOTES:
             self._proposal.drop_older(self.me, self._incarnation, known)
 
     def _on_vote(self, sender: NodeId, vote: Vote, known: Incarnations, now: float) -> None:
         if vote.kind is VoteKind.YES and vote.incarnation >= newest(self._incarnations, sender):
             self._clients.on_yes(sender, vote)
+
         proposal = self._proposal
         if (
             proposal is None
@@ -678,28 +667,31 @@ class Coordinator:
                     CatchUp(vote.committed.version, (sender,), known_committed=vote.committed)
                 )
 
+    def _on_suspected(self, event: Suspected, now: float) -> None:
+        recovered = self._reach.suspected.difference(event.nodes)
+        if self._activity.delay_s and recovered.intersection(self.register.voters.nodes):
+            self._resend_now(now)
+        self._reach.suspected = event.nodes
+        self._out += self._clients.fail_fast()
+        self._count(now)
+
     def _count(self, now: float) -> None:
         """Count the votes. If they suffice, commit or finish the abort.
         If a new change cannot win, abandon it (C4, C5)."""
         proposal = self._proposal
-        if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
+        if proposal is None or self.state not in _COUNTING_VOTES:
             return
         verdict = proposal.verdict(self._reach)
         if verdict is Verdict.WON:
             self._activity.on_quorum(now)
             if not proposal.durable:
                 return
+
         if verdict is Verdict.WON and self.state is State.PREPARING:
             assert proposal.change is not None
             self._move(Trigger.QUORUM)
-            self._out.append(
-                Decide(
-                    proposal.change,
-                    proposal.ballot,
-                    proposal.quorum,
-                    proposal.signed_votes(self.me),
-                )
-            )
+            votes = proposal.signed_votes(self.me)
+            self._out.append(Decide(proposal.change, proposal.ballot, proposal.quorum, votes))
         elif verdict is Verdict.WON:
             self._blocked(now)
         elif verdict is Verdict.LOST and proposal.kind is ProposalKind.NEW:
@@ -709,7 +701,7 @@ class Coordinator:
         """Abort a change by proposing "no change". The change must have originated in this process
         and in this round (C5)."""
         self._clients.on_given_up(proposal)
-        self._issue(ProposalKind.NONE, proposal.base, None, now + self._timing.prepare_s, now)
+        self._issue_none(proposal.base, now)
 
     def _blocked(self, now: float) -> None:
         """Called when a blocking set accepts "no change". Every lower-ballot change on this base is
@@ -719,14 +711,13 @@ class Coordinator:
         self._settling = False
         self._turns.losses = 0
         self._extend_deadlines(now)
+
         for change in self._promises.changes_on(self.register.position):
-            self._out.append(
-                Aborted(
-                    change,
-                    f"settled by {self.me}: no change was accepted by a blocking set "
-                    f"at {self._ballot}",
-                )
+            reason = (
+                f"settled by {self.me}: no change was accepted by a blocking set at {self._ballot}"
             )
+            self._out.append(Aborted(change, reason))
+
         self._out += self._clients.on_aborted(now)
         self._out += self._delegations.on_round_ended()
         if self._ending is not None and self._ending < self.last_round:
@@ -734,9 +725,10 @@ class Coordinator:
             self._out.append(RoundsEnded(self.last_round, self.register.position.version))
 
     def _on_refused(self, sender: NodeId, refused: Refused, now: float) -> None:
+        moved = refused.moved
         if refused.ballot != self._ballot or self.state in _BETWEEN_CLAIMS:
             self._note(f"refusal of {sender} at {refused.ballot} is late")
-        elif (moved := refused.moved) and moved.voters.number > self.register.voters.number:
+        elif moved and moved.voters.number > self.register.voters.number:
             holders = tuple(dict.fromkeys((*moved.voters.others(self.me), sender)))
             self._out.append(
                 CatchUp(moved.committed.version, holders, known_committed=moved.committed)
@@ -761,29 +753,27 @@ class Coordinator:
     # ------------------------------------------------------------ completed writes
 
     def _on_written(self, event: Written, now: float) -> None:
+        op = event.op
         self.record = self.record.updated(event.record)
-        if isinstance(event.op, PromiseOp | AcceptOp):
-            refused = (
-                event.verdict is WriteVerdict.REFUSED and event.record.promised <= event.op.ballot
-            )
-            self._disk_refuses = refused or (self._disk_refuses and isinstance(event.op, PromiseOp))
+        if isinstance(op, PromiseOp | AcceptOp):
+            refused = event.verdict is WriteVerdict.REFUSED
+            if refused and event.record.promised <= op.ballot:
+                # No higher promise explains the refusal.
+                self._disk_refuses = True
+            elif isinstance(op, AcceptOp):
+                self._disk_refuses = False
+
+        claiming = self.state is State.CLAIMING
+        proposal = self._proposal
         if event.verdict is WriteVerdict.DIVERGENT:
-            self._alarm(f"{event.op.repository}: one ballot or one version has two values")
-        elif (
-            isinstance(event.op, PromiseOp)
-            and event.op.ballot == self._ballot
-            and self.state is State.CLAIMING
-        ):
+            self._alarm(f"{op.repository}: one ballot or one version has two values")
+        elif isinstance(op, PromiseOp) and op.ballot == self._ballot and claiming:
             self._on_own_promise(event, now)
-        elif (
-            isinstance(event.op, AcceptOp)
-            and self._proposal is not None
-            and event.op.ballot == self._proposal.ballot
-        ):
-            self._on_own_acceptance(event, self._proposal, now)
-        elif isinstance(event.op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
-            self._early_claims.on_rival(event.op.ballot, now)
-            self._on_foreign(event.op.ballot, now)
+        elif isinstance(op, AcceptOp) and proposal is not None and op.ballot == proposal.ballot:
+            self._on_own_acceptance(event, proposal, now)
+        elif isinstance(op, PromiseOp | AcceptOp) and event.verdict is WriteVerdict.DONE:
+            self._early_claims.on_rival(op.ballot, now)
+            self._on_foreign(op.ballot, now)
 
     def _on_foreign(self, ballot: Ballot, now: float) -> None:
         """Pauses if this node's voter has promised a higher round to another node, as more attempts
@@ -810,15 +800,16 @@ class Coordinator:
         if event.verdict is not WriteVerdict.DONE:
             self._pause(now)
             return
+
         voters = self.register.voters
         record = event.record
         own = Promise(
-            self.register.repository,
-            voters.digest,
-            self._ballot,
-            self._incarnation,
-            record.accepted,
-            record.committed,
+            repository=self.register.repository,
+            voters=voters.digest,
+            ballot=self._ballot,
+            incarnation=self._incarnation,
+            accepted=record.accepted,
+            committed=record.committed,
             staged=True,
         )
         if newest(self._incarnations, self.me) > self._incarnation:
@@ -835,10 +826,9 @@ class Coordinator:
         A repeated claim gets the same promise (V1)."""
         # The promises may include the change in doubt.
         timing = self._timing.of(self.record.in_doubt)
-        self._claim_sent, self._claim_resend_at = (
-            True,
-            now + timing.resend_s + self._activity.delay_s,
-        )
+        self._claim_sent = True
+        self._claim_resend_at = now + timing.resend_s + self._activity.delay_s
+
         register = self.register
         committed = register.position if register.voters.number else UNSET
         claim = Claim(
@@ -854,14 +844,12 @@ class Coordinator:
             # change. After a disk error, the change may still be on this node's disk, so it stays
             # in doubt.
             unsent = self.state is State.ISSUING
-            if (
-                unsent
-                and event.record.promised > proposal.ballot
-                and proposal.kind is ProposalKind.NEW
-            ):
+            outbid = event.record.promised > proposal.ballot
+            if unsent and outbid and proposal.kind is ProposalKind.NEW:
                 self._clients.on_not_accepted()
             self._pause(now)
             return
+
         if newest(self._incarnations, self.me) <= self._incarnation:
             proposal.yes[self.me] = None
         proposal.durable = True
@@ -878,12 +866,23 @@ class Coordinator:
         message: TransportRequest
         if proposal.change is None:
             message = Abort(
-                repository, voters, proposal.ballot, proposal.base, proposal.quorum, left_s
+                repository=repository,
+                voters=voters,
+                ballot=proposal.ballot,
+                base=proposal.base,
+                quorum=proposal.quorum,
+                deadline_s=left_s,
             )
         else:
             message = Prepare(
-                repository, voters, proposal.ballot, proposal.change, proposal.quorum, left_s
+                repository=repository,
+                voters=voters,
+                ballot=proposal.ballot,
+                change=proposal.change,
+                quorum=proposal.quorum,
+                deadline_s=left_s,
             )
+
         proposal.resend_at = now + resend_s + self._activity.delay_s
         self._out += (Send(peer, message) for peer in peers)
 
@@ -891,12 +890,14 @@ class Coordinator:
         if event.change.base != self.register.position:
             self._out += self._delegations.on_skipped()
         self._delegations.on_committed(event, now)
+
         before = self.register.voters
         self.register = event.register
         self._reach.voters = event.register.voters
         self.record = self.record.at(event.register.position)
         if self.record.in_doubt is None:
             self._settling = False
+
         counted = None
         proposal = self._proposal
         if proposal is not None and proposal.base.version < event.register.position.version:
@@ -912,6 +913,7 @@ class Coordinator:
         self._out += self._clients.on_committed(event, counted, now)
         if event.register.voters != before:
             self._on_other_voters(now)
+
         if self.state is State.LEARNING and event.register.position.version >= self._learn_to:
             self._examine(now)
         elif (
@@ -945,11 +947,8 @@ class Coordinator:
             commit = Commit(self.register.repository, voters.digest, proposal.position, certificate)
             peers = self._reach.peers
             if voters != self.register.voters:
-                peers += (
-                    node
-                    for node in voters.others(self.me)
-                    if node not in self.register.voters.nodes
-                )
+                new_voters = self.register.voters.nodes
+                peers += (node for node in voters.others(self.me) if node not in new_voters)
             self._out += (Send(peer, commit) for peer in peers)
 
     # ------------------------------------------------------------ time
@@ -958,12 +957,10 @@ class Coordinator:
         """Notes that a voter is working on this node's ballot, or that a later round of another
         node is working (C14)."""
         ballot = event.ballot
+        from_rival = event.sender == ballot.node and ballot.node != self.me
         if ballot == self._ballot and event.sender != ballot.node:
             self._activity.on_working(event.sender, now)
-        elif (
-            event.sender == ballot.node != self.me
-            and ballot.set_number == self.register.voters.number
-        ):
+        elif from_rival and ballot.set_number == self.register.voters.number:
             if ballot < self.record.promised and not ballot.owned_by_same(self.record.promised):
                 return
             self._seen_round = max(self._seen_round, ballot.round)
@@ -976,16 +973,14 @@ class Coordinator:
 
     @property
     def _waits_for_distant_rival(self) -> bool:
-        return self.state in _BETWEEN_CLAIMS and self._activity.is_distant(
-            self.record.promised.node
-        )
+        rival = self.record.promised.node
+        return self.state in _BETWEEN_CLAIMS and self._activity.is_distant(rival)
 
     def _tally(self) -> tuple[Container[NodeId], int]:
-        """Returns the voters that have granted the current claim or proposal, and how many must do
-        so."""
+        """Returns who has granted the current claim or proposal, and how many voters must."""
         if self.state is State.CLAIMING and self._claim_sent:
             return self._promises, self.register.voters.majority
-        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
+        if self._proposal is not None and self.state in _COUNTING_VOTES:
             return self._proposal.yes, self._proposal.needed(self._reach)
         return (), 1
 
@@ -1005,34 +1000,34 @@ class Coordinator:
         self._clients.on_working(heard_at)
         self._delegations.on_working(heard_at)
         if self.state is State.CLAIMING:
-            self._claim_deadline_at = max(
-                self._claim_deadline_at, heard_at + self._timing.of(self.record.in_doubt).prepare_s
-            )
+            prepare_s = self._timing.of(self.record.in_doubt).prepare_s
+            self._claim_deadline_at = max(self._claim_deadline_at, heard_at + prepare_s)
+
         proposal = self._proposal
         doubt = self._clients.doubt
         if proposal is not None and doubt is not None and doubt.proposal is proposal:
-            proposal.deadline_at = max(
-                (proposal.deadline_at, *(each.submitted.deadline_at for each in doubt.pendings))
-            )
+            for pending in doubt.pendings:
+                proposal.deadline_at = max(proposal.deadline_at, pending.submitted.deadline_at)
 
     def _on_time(self, now: float) -> None:
+        awaits_new_voters = self._readiness is not None and self._clients.queued
         if self.state in _UNDER_WAY and self._activity.is_slow(now):
             self._keep_alive(now)
-        elif (
-            self._readiness is not None and self._clients.queued
-        ) or self._waits_for_distant_rival:
+        elif awaits_new_voters or self._waits_for_distant_rival:
             # This node has not asked the voters, so they are not silent.
             self._extend_deadlines(now)
         self._out += self._clients.on_time(now, self._why_queued)
         self._out += self._delegations.on_time(now)
+
         if self.state in (State.CLAIMING, State.LEARNING):
             grace_s = self._timing.prepare_s if self.state is State.LEARNING else 0.0
             if now >= self._claim_deadline_at + grace_s:
                 self._pause(now)
         if self.state is State.CLAIMING and self._claim_sent and now >= self._claim_resend_at:
             self._send_claim(now)
+
         proposal = self._proposal
-        if proposal is None or self.state not in (State.PREPARING, State.ABORTING):
+        if proposal is None or self.state not in _COUNTING_VOTES:
             return
         if proposal.kind is ProposalKind.NEW and now >= proposal.deadline_at:
             self._give_up(proposal, now)
@@ -1049,7 +1044,8 @@ class Coordinator:
                 proposal.deadline_at = now + self._timing.of(proposal.change).prepare_s
             if proposal.kind is not ProposalKind.NEW:
                 proposal.noes.clear()
-            self._send(proposal, self._activity.silent({*proposal.yes, *proposal.noes}, now), now)
+            answered = {*proposal.yes, *proposal.noes}
+            self._send(proposal, self._activity.silent(answered, now), now)
 
     def _resend_now(self, now: float) -> None:
         """A suspected voter was not sent the request.
@@ -1072,44 +1068,39 @@ class Coordinator:
         )
 
     def _wake(self, now: float) -> None:
-        wishes = [*self._clients.deadlines, *self._delegations.deadlines]
-        if self._proposal is not None and self.state in (State.PREPARING, State.ABORTING):
-            new = self._proposal.kind is ProposalKind.NEW
-            wishes.append(
-                min(self._proposal.deadline_at, self._proposal.resend_at)
-                if new
-                else self._proposal.resend_at
-            )
+        """Asks to be woken at the earliest deadline."""
+        wake_times = [*self._clients.deadlines, *self._delegations.deadlines]
+        if self._proposal is not None and self.state in _COUNTING_VOTES:
+            if self._proposal.kind is ProposalKind.NEW:
+                wake_times.append(self._proposal.deadline_at)
+            wake_times.append(self._proposal.resend_at)
         if self.state is State.CLAIMING:
-            sent = self._claim_sent
-            wishes.append(
-                min(self._claim_deadline_at, self._claim_resend_at)
-                if sent
-                else self._claim_deadline_at
-            )
+            wake_times.append(self._claim_deadline_at)
+            if self._claim_sent:
+                wake_times.append(self._claim_resend_at)
         if self.state is State.LEARNING:
-            wishes.append(self._claim_deadline_at + self._timing.prepare_s)
+            wake_times.append(self._claim_deadline_at + self._timing.prepare_s)
         if self.state in _UNDER_WAY:
-            wishes.append(self._activity.keepalive_at)
+            wake_times.append(self._activity.keepalive_at)
         if self.state is State.WAITING:
-            wishes.append(self._turns.pause_end(self.record, self._seen_round))
+            wake_times.append(self._turns.pause_end(self.record, self._seen_round))
         if self._readiness is not None and self._clients.queued:
-            wishes.append(self._readiness.deadline_at)
-        if wishes:
-            self._out.append(Wake(max(now, min(wishes))))
+            wake_times.append(self._readiness.deadline_at)
+        if wake_times:
+            self._out.append(Wake(max(now, min(wake_times))))
 
     def _pause(self, now: float) -> None:
         """Backs off after losing a round or a claim (C6, C7). Without work or contention there is
         no pause, or a rival's unused early claim would delay the next request (C13)."""
         self._move(Trigger.LOST)
-        self._out += (
-            self._clients.refuse(each, _ROUND_ENDED)
-            for each in self._clients.take(lambda each: each.from_peer)
-        )
+        delegated = self._clients.take(lambda pending: pending.from_peer)
+        self._out += (self._clients.refuse(pending, _ROUND_ENDED) for pending in delegated)
+
         self._proposal = None
         self._readiness = None
         self._found = None
         self._promises = Promises()
+
         self._turns.on_lost(self.register.repository, now)
         if self._needs_round or self._delegations.waiting:
             self._early_claims.on_contention(now)

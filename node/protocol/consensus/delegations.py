@@ -71,8 +71,7 @@ class Delegations:
 
     @property
     def recalling(self) -> bool:
-        """Whether any request is being recalled, which requires this node to end the owner's
-        round."""
+        """Whether any request is being recalled, so that this node must end the owner's round."""
         return any(each.recalled for each in self._delegated)
 
     def send(self, owner: Ballot, now: float) -> list[DelegateToOwner]:
@@ -80,31 +79,25 @@ class Delegations:
         No request goes to the same round twice (C9)."""
         if self.recalling or len(self._delegated) >= QUEUE_MAX:
             return []
-        taken = self._clients.take(
-            lambda each: (
-                each.submitted.may_delegate
-                and each.delegated_in < owner.round
-                and not (each.alone or each.withdrawn)
-            )
-        )
+
+        def may_send(pending: Pending) -> bool:
+            if pending.alone or pending.withdrawn:
+                return False
+            return pending.submitted.may_delegate and pending.delegated_in < owner.round
+
+        taken = self._clients.take(may_send)
+        effects = []
         for pending in taken:
             recall_at = self._recall_at(now) + self._timing.extra_s(pending.submitted.request)
+            recall_by = max(recall_at, now + self._timing.prepare_s)
             pending.delegated_in = owner.round
-            self._delegated.append(
-                Outstanding(
-                    pending, owner.node, recall_at, max(recall_at, now + self._timing.prepare_s)
-                )
-            )
-        return [
-            DelegateToOwner(
-                owner.node, owner.round, each.txn, replace(each.submitted, tries=each.tries)
-            )
-            for each in taken
-        ]
+            self._delegated.append(Outstanding(pending, owner.node, recall_at, recall_by))
+            submitted = replace(pending.submitted, tries=pending.tries)
+            effects.append(DelegateToOwner(owner.node, owner.round, pending.txn, submitted))
+        return effects
 
     def on_progress(self, now: float) -> None:
-        """Postpones recalling the delegated requests, because another node is still proposing
-        changes."""
+        """Postpones the recalls, because another node is still proposing changes."""
         for each in self._delegated:
             if not each.committed:
                 each.recall_at = max(each.recall_at, min(self._recall_at(now), each.recall_by))
@@ -120,22 +113,18 @@ class Delegations:
         self.on_progress(now)
 
     def withdraw(self, txn: TxnId) -> None:
-        """Recalls a request whose client has left, because the owner would otherwise still propose
-        it."""
+        """Recalls a request whose client has left, or the owner would still propose it."""
         for each in self._delegated:
             if each.pending.submitted.request.txn == txn:
-                each.recalled = each.pending.withdrawn = True
+                each.recalled = True
+                each.pending.withdrawn = True
 
     def owner_of(self, txn: TxnId) -> NodeId | None:
         """Returns the node to which this request is delegated, unless it is being recalled."""
-        return next(
-            (
-                each.owner
-                for each in self._delegated
-                if each.pending.submitted.request.txn == txn and not each.recalled
-            ),
-            None,
-        )
+        for each in self._delegated:
+            if each.pending.submitted.request.txn == txn and not each.recalled:
+                return each.owner
+        return None
 
     def _recall_at(self, now: float) -> float:
         return max(now + self._timing.recall_s + self._activity.delay_s, self._activity.rival_until)
@@ -154,9 +143,8 @@ class Delegations:
         self._delegated.remove(delegated)
         if outcome.kind is not OutcomeKind.ABORTED or pending.answered:
             return [Answer(pending.submitted.request.txn, outcome)]
-        return self._clients.retry(
-            pending.again(alone=any(vote.vote == "refused" for vote in outcome.votes))
-        )
+        refused_by_vote = any(vote.vote == "refused" for vote in outcome.votes)
+        return self._clients.retry(pending.again(alone=refused_by_vote))
 
     def on_committed(self, event: Committed, now: float) -> None:
         """Records the outcome of each delegated request that is part of the committed change."""
@@ -183,7 +171,9 @@ class Delegations:
     def on_round_ended(self) -> list[Answer]:
         """Takes back the delegated requests, because changes from earlier rounds can no longer
         commit (C11)."""
-        delegated, self._delegated, answers = self._delegated, [], list[Answer]()
+        delegated = self._delegated
+        self._delegated = []
+        answers: list[Answer] = []
         for each in delegated:
             if each.committed or each.pending.answered:
                 answers.append(self._answer(each, OutcomeKind.ABORTED, "its round has ended"))
@@ -225,16 +215,10 @@ class Delegations:
         Otherwise returns an outcome of ``kind``."""
         pending = delegated.pending
         reach = self._reach
-        told = refusal(
-            kind,
-            pending,
-            f"it was delegated to {delegated.owner}, and {reason}",
-            reach.voters,
-            reach.quorum,
-        )
-        return Answer(
-            pending.submitted.request.txn, delegated.committed or replace(told, sent=True)
-        )
+        reason = f"it was delegated to {delegated.owner}, and {reason}"
+        refused = refusal(kind, pending, reason, reach.voters, reach.quorum)
+        outcome = delegated.committed or replace(refused, sent=True)
+        return Answer(pending.submitted.request.txn, outcome)
 
     def _from_history(self, pending: Pending, request: Request, event: Committed) -> Outcome:
         certificate = event.certificate
@@ -242,14 +226,13 @@ class Delegations:
         refused = [
             update.ref for update in pending.submitted.request.updates if update.ref not in applied
         ]
+        votes = certificate.votes if certificate else ()
         return Outcome(
             OutcomeKind.COMMITTED,
             pending.txn,
-            certificate.quorum if certificate else self._reach.quorum,
-            len(self._reach.voters.nodes),
-            tuple(VoterReport(vote.node, "yes") for vote in certificate.votes)
-            if certificate
-            else (),
+            quorum=certificate.quorum if certificate else self._reach.quorum,
+            voters=len(self._reach.voters.nodes),
+            votes=tuple(VoterReport(vote.node, "yes") for vote in votes),
             position=event.change.position,
             change=event.change,
             certificate=certificate,

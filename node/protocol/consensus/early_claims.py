@@ -23,9 +23,8 @@ class EarlyClaims:
         """The round of the last early claim, or 0 if a request has arrived since."""
 
     def allowed(self, now: float) -> bool:
-        return not self._unused_round and now >= max(
-            self._owner_busy_until, self._contended_until, self._suspended_until
-        )
+        allowed_at = max(self._owner_busy_until, self._contended_until, self._suspended_until)
+        return not self._unused_round and now >= allowed_at
 
     def contended(self, now: float) -> bool:
         """Whether this node's work has recently met another node's.
@@ -51,5 +50,9 @@ class EarlyClaims:
         """Records that this node has promised or accepted another node's ballot. The rival is busy
         while it waits for its first turn, and once it uses its round again. A single proposal is
         what a load balancer's rotation produces."""
-        busy_s = {0: self._timing.turn_s, 1: 0.0}.get(ballot.attempt, self._timing.busy_s)
-        self._owner_busy_until = now + busy_s
+        if ballot.attempt == 0:
+            self._owner_busy_until = now + self._timing.turn_s
+        elif ballot.attempt == 1:
+            self._owner_busy_until = now
+        else:
+            self._owner_busy_until = now + self._timing.busy_s

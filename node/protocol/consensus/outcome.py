@@ -12,8 +12,7 @@ from node.protocol.unset import UNSET, Unset
 
 
 class OutcomeKind(Enum):
-    """How a request ended: with one of the three outcomes of a vote, or with a rejection before any
-    vote."""
+    """How a request ended: with one of a vote's three outcomes, or rejected before any vote."""
 
     COMMITTED = "committed"
     """The change is on a quorum of disks, and will not be lost."""
@@ -107,12 +106,10 @@ class Outcome:
             ref: text.reason.value for ref, text in self.rejections if isinstance(text, Sentence)
         }
         if codes:
-            object.__setattr__(
-                self, "ref_codes", tuple((dict(self.ref_codes or ()) | codes).items())
-            )
-            object.__setattr__(
-                self, "rejections", tuple((ref, str(text)) for ref, text in self.rejections)
-            )
+            all_codes = dict(self.ref_codes or ()) | codes
+            plain_rejections = tuple((ref, str(text)) for ref, text in self.rejections)
+            object.__setattr__(self, "ref_codes", tuple(all_codes.items()))
+            object.__setattr__(self, "rejections", plain_rejections)
 
     def as_received(self) -> "Outcome":
         """Adds the codes that are missing because an older node has sent the outcome."""
@@ -147,9 +144,8 @@ class Outcome:
         """Like ``code``, for a refused ref.
         A ref without a rejection of its own shares the reason of the request."""
         if any(refused == ref for refused, _ in self.rejections):
-            return from_code(
-                next((code for refused, code in self.ref_codes or () if refused == ref), None)
-            )
+            codes = (code for refused, code in self.ref_codes or () if refused == ref)
+            return from_code(next(codes, None))
         return self.code
 
     @property

@@ -22,17 +22,22 @@ class Promises:
         """Add a promise. If any promise reports a newer epoch of some node, drop that node's
         outdated promise (R4)."""
         self._of[node] = promise
-        if promise.seen:
-            told = [(sender, each) for sender, held in self._of.items() for each in held.seen or ()]
-            answered = {sender: epoch for sender, (about, epoch) in told if about == sender}
-            for sender in outdated(answered, (each for _, each in told)):
-                del self._of[sender]
+        if not promise.seen:
+            return
+        own_epochs = {}
+        seen_epochs = []
+        for sender, held in self._of.items():
+            for about, epoch in held.seen or ():
+                seen_epochs.append((about, epoch))
+                if about == sender:
+                    own_epochs[sender] = epoch
+        for sender in outdated(own_epochs, seen_epochs):
+            del self._of[sender]
 
     def drop_older(self, table: Incarnations) -> None:
         """Drop the promises from incarnations older than those in ``table`` (R4)."""
-        for node in older(
-            ((node, promise.incarnation) for node, promise in self._of.items()), table
-        ):
+        answered = ((node, promise.incarnation) for node, promise in self._of.items())
+        for node in older(answered, table):
             del self._of[node]
 
     def __len__(self) -> int:
@@ -54,15 +59,10 @@ class Promises:
     def clash(self, here: Position) -> Position | None:
         """Return a reported committed position with the same version as ``here`` but a different
         digest, or ``None``."""
-        committed = (promise.committed for promise in self._of.values())
-        return next(
-            (
-                position
-                for position in committed
-                if position.version == here.version and position != here
-            ),
-            None,
-        )
+        for promise in self._of.values():
+            if promise.committed.version == here.version and promise.committed != here:
+                return promise.committed
+        return None
 
     def at_least(self, version: int) -> tuple[NodeId, ...]:
         """Nodes whose committed version is at least ``version``."""
@@ -79,12 +79,12 @@ class Promises:
 
     def changes_on(self, base: Position) -> tuple[Change, ...]:
         """Every change that was accepted on ``base``, at any ballot."""
-        accepted = (
-            promise.accepted for promise in self._of.values() if promise.accepted is not None
-        )
-        return tuple(
-            dict.fromkeys(a.change for a in accepted if a.change is not None and a.base == base)
-        )
+        changes = []
+        for promise in self._of.values():
+            accepted = promise.accepted
+            if accepted is not None and accepted.change is not None and accepted.base == base:
+                changes.append(accepted.change)
+        return tuple(dict.fromkeys(changes))
 
     def objects_of(self, digest: Digest) -> tuple[tuple[NodeId, ...], tuple[InlinePack, ...]]:
         """Find the accepted change that leads to ``digest``.

@@ -67,11 +67,10 @@ class Proposal:
     def drop_older(self, me: NodeId, incarnation: int, table: Incarnations) -> None:
         """Drop the yes votes, including this node's own, from incarnations older than those in
         ``table`` (R4)."""
-        answered = (
-            (node, incarnation if node == me else vote.incarnation if vote else 0)
-            for node, vote in self.yes.items()
-        )
-        for node in older(answered, table):
+        answered = {node: vote.incarnation if vote else 0 for node, vote in self.yes.items()}
+        if me in answered:
+            answered[me] = incarnation
+        for node in older(answered.items(), table):
             del self.yes[node]
 
     def signed_votes(self, me: NodeId) -> tuple[SignedVote, ...]:
@@ -83,9 +82,8 @@ class Proposal:
 
     def reports(self, reach: Reach) -> tuple[VoterReport, ...]:
         """Return each voter's response, for display."""
-        return tuple(
-            self._report(node, reach.suspected) for node in (self.voters or reach.voters).nodes
-        )
+        voters = self.voters or reach.voters
+        return tuple(self._report(node, reach.suspected) for node in voters.nodes)
 
     def _report(self, node: NodeId, suspected: frozenset[NodeId]) -> VoterReport:
         if node in self.yes:
@@ -135,12 +133,13 @@ def outcome(
     """Builds the outcome for one of the requests in the proposed change."""
     committed = kind is OutcomeKind.COMMITTED
     change = proposal.change
+    voters = proposal.voters or reach.voters
     return Outcome(
         kind,
         pending.txn,
-        proposal.quorum,
-        len((proposal.voters or reach.voters).nodes),
-        proposal.reports(reach),
+        quorum=proposal.quorum,
+        voters=len(voters.nodes),
+        votes=proposal.reports(reach),
         position=change.position if committed and change else None,
         change=change if committed else None,
         certificate=certificate,

@@ -37,10 +37,11 @@ class Turns:
         timing = self._timing
         reach = self._reach
         longest_s = min(timing.backoff_s * 2**self.losses, timing.backoff_max_s)
-        first = preferred(repository, reach.voters, [reach.me, *reach.peers]) == reach.me
+        is_preferred = preferred(repository, reach.voters, [reach.me, *reach.peers]) == reach.me
         draw = (self._spread + self.losses * 0.618) % 1.0
+        share = 0.25 + 0.5 * draw if is_preferred else 0.5 + draw
         self.losses = min(self.losses + 1, LOSSES_MAX)
-        self.resume_at = now + longest_s * (0.25 + 0.5 * draw if first else 0.5 + draw)
+        self.resume_at = now + longest_s * share
 
     def pause_end(self, record: AcceptorRecord, seen_round: int) -> float:
         """Returns when the pause ends.
@@ -54,9 +55,8 @@ class Turns:
         extra_s = timing.extra_s(record.in_doubt)
         if timing.turn_s and not extra_s and self._turn_is_over(record, seen_round):
             return -math.inf
-        return max(
-            self.resume_at + timing.turn_s + extra_s + activity.delay_s, activity.rival_until
-        )
+        turn_ends_at = self.resume_at + timing.turn_s + extra_s + activity.delay_s
+        return max(turn_ends_at, activity.rival_until)
 
     def _turn_is_over(self, record: AcceptorRecord, seen_round: int) -> bool:
         """Whether the owner of the highest round has had its turn. The turn ends when this node
@@ -71,11 +71,8 @@ class Turns:
             # The owner's next commit settles the doubt, and the requests can then be delegated
             # (C9).
             return False
-        if (
-            accepted is None
-            or accepted.change is None
-            or accepted.ballot != promised
-            or promised.round < seen_round
-        ):
+        if accepted is None or accepted.change is None:
+            return False
+        if accepted.ballot != promised or promised.round < seen_round:
             return False
         return promised.attempt > 1 or accepted.change.requests[0].node == promised.node

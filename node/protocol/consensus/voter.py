@@ -76,6 +76,7 @@ SESSIONS_MAX = 256
 Further requests are answered ``lagging``, and are resent later."""
 
 JOURNAL_REFUSED = "its journal refused the write"
+_TOO_MANY = f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
 
 _WRITING = (Phase.PROMISING, Phase.ACCEPTING)
 
@@ -155,16 +156,16 @@ class Voter:
         if self.abstains is Reason.SUPERSEDED:
             set_aside = set_aside or self.abstains.sentence()
         return Status(
-            self.register.repository,
-            voters.digest,
-            self._incarnation,
-            record.committed,
-            record.accepted_ballot,
-            record.accepted.base if record.accepted else record.committed,
-            record.accepted is not None and record.accepted.change is not None,
-            applied,
-            set_aside,
-            voters if voters.number else UNSET,
+            repository=self.register.repository,
+            voters=voters.digest,
+            incarnation=self._incarnation,
+            committed=record.committed,
+            accepted_ballot=record.accepted_ballot,
+            accepted_base=record.accepted.base if record.accepted else record.committed,
+            accepted_change=record.accepted is not None and record.accepted.change is not None,
+            applied=applied,
+            set_aside=set_aside,
+            in_force=voters if voters.number else UNSET,
         )
 
     def __repr__(self) -> str:
@@ -178,19 +179,19 @@ class Voter:
 
     def _on_request(self, event: Requested, now: float) -> None:
         message = event.message
-        wait_s = self._timing.of(message.change if isinstance(message, Prepare) else None).prepare_s
+        change = message.change if isinstance(message, Prepare) else None
+        wait_s = self._timing.of(change).prepare_s
         if not isinstance(message, Commit):
             wait_s = min(max(message.deadline_s, 0.0), wait_s)
         session = VoterSession(
             event.request, event.sender, message, now + wait_s, event.obstacle, arrived_at=now
         )
         self._sessions[session.request] = session
+
         if self.aside:
             self._refuse(session, f"set aside: {self.aside}")
         elif len(self._sessions) > SESSIONS_MAX and not isinstance(message, Claim):
-            self._too_late(
-                session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
-            )
+            self._too_late(session, _TOO_MANY)
         else:
             self._examine(session, now)
 
@@ -221,10 +222,8 @@ class Voter:
                 self._end(session)
             else:
                 moved = Moved(register.position, register.voters)
-                self._answer(
-                    session,
-                    Refused(message.repository, ballot, ballot, "the voters have changed", moved),
-                )
+                reason = "the voters have changed"
+                self._answer(session, Refused(message.repository, ballot, ballot, reason, moved))
         elif (
             ballot.set_number == register.voters.number
             or committed.version <= register.position.version
@@ -236,9 +235,7 @@ class Voter:
             self._lag(session, committed)
             self._end(session)
         elif len(self._sessions) > SESSIONS_MAX:
-            self._too_late(
-                session, f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
-            )
+            self._too_late(session, _TOO_MANY)
         else:
             self._grow(session, committed)
 
@@ -246,7 +243,9 @@ class Voter:
         """Refuse a claim or promise it (V1), possibly after a delay for a recent change (C7)."""
         if claim.ballot < self.record.promised:
             self._refuse(session)
-        elif (until := self._hold_until(claim.ballot)) > now:
+            return
+        until = self._hold_until(claim.ballot)
+        if until > now:
             session.held_until = min(until, session.deadline_at)
             self._held[claim.ballot.round, claim.ballot.node] = until
             session.move(VoterTrigger.HOLD)
@@ -274,14 +273,13 @@ class Voter:
                 self._refuse(session, f"set aside: {self.aside}")
             elif self._hold_until_passed(session, now):
                 session.move(VoterTrigger.PROMISE)
-                ballot = session.message.ballot if isinstance(session.message, Claim) else None
-                assert ballot is not None
-                self._out.append(Write(PromiseOp(self.register.repository, ballot)))
+                assert isinstance(session.message, Claim)
+                self._out.append(Write(PromiseOp(self.register.repository, session.message.ballot)))
 
     def _hold_until_passed(self, session: VoterSession, now: float) -> bool:
         accepted = self.record.accepted
-        dead = accepted is not None and accepted.ballot.node in self._suspected
-        return self.record.in_doubt is None or dead or now >= session.held_until
+        owner_is_down = accepted is not None and accepted.ballot.node in self._suspected
+        return self.record.in_doubt is None or owner_is_down or now >= session.held_until
 
     def _check_prepare(self, session: VoterSession, message: Prepare | Abort) -> None:
         """Validate a prepare or an abort.
@@ -289,60 +287,53 @@ class Voter:
         record = self.record
         ballot = message.ballot
         change = message.change if isinstance(message, Prepare) else None
-        base = (
-            change.base
-            if change
-            else message.base
-            if isinstance(message, Abort)
-            else record.committed
-        )
+        base = message.change.base if isinstance(message, Prepare) else message.base
         position = self.register.position
+
         if ballot < record.promised:
             self._refuse(session)
         elif record.accepted is not None and ballot == record.accepted.ballot:
             self._repeat(session, base, change)
         elif position.version > base.version:
             already = change is not None and change.position == position
-            self._vote(
-                session, VoteKind.ALREADY_COMMITTED if already else VoteKind.BEHIND_COORDINATOR
-            )
+            kind = VoteKind.ALREADY_COMMITTED if already else VoteKind.BEHIND_COORDINATOR
+            self._vote(session, kind)
         elif position.version == base.version and position != base:
             self._diverged(session, f"{session.sender} stands at {base}, this node at {position}")
         elif position.version < base.version:
             self._grow(session, base)
-        elif change is not None and (
-            reason := session.obstacle or self._objection(change, message.quorum)
-        ):
+        elif isinstance(message, Prepare):
+            self._check_change(session, message)
+        else:
+            self._accept(session, AcceptOp(message.repository, ballot, base, None))
+
+    def _check_change(self, session: VoterSession, prepare: Prepare) -> None:
+        """Accept a change on this node's position, once it is validated and staged (V2)."""
+        change = prepare.change
+        reason = session.obstacle or self._objection(change, prepare.quorum)
+        if reason:
             self._vote(session, VoteKind.NO, reason)
-        elif (
-            change is not None
-            and (change.packs or change.files)
-            and change.position.digest not in self._staged
-        ):
-            assert isinstance(message, Prepare)
+        elif (change.packs or change.files) and change.position.digest not in self._staged:
             session.move(VoterTrigger.STAGE)
-            self._out.append(
-                StageObjects(change, (*message.holders, session.sender), message.packs)
-            )
-        elif (
-            change is not None
-            and change.value
-            and change.value != self.register.value_after(change)
-        ):
+            holders = (*prepare.holders, session.sender)
+            self._out.append(StageObjects(change, holders, prepare.packs))
+        elif change.value and change.value != self.register.value_after(change):
             # The change carries a digest of the resulting value. A mismatch means that the replicas
             # have diverged (K6).
-            self._out.append(
-                Alarm(
-                    f"{session.sender} and this node have different refs or packs at "
-                    f"version {base.version}"
-                )
+            alarm = Alarm(
+                f"{session.sender} and this node have different refs or packs at "
+                f"version {change.base.version}"
             )
+            self._out.append(alarm)
             self._vote(session, VoteKind.NO, "its refs or packs differ")
         else:
-            if change is not None and (staged := self._staged.get(change.position.digest)):
-                self._staged[change.position.digest] = (change, max(staged[1], ballot))
-            session.move(VoterTrigger.ACCEPT)
-            self._out.append(Write(AcceptOp(message.repository, ballot, base, change)))
+            if change.position.digest in self._staged:
+                self._keep_staged(change, prepare.ballot)
+            self._accept(session, AcceptOp(prepare.repository, prepare.ballot, change.base, change))
+
+    def _accept(self, session: VoterSession, op: AcceptOp) -> None:
+        session.move(VoterTrigger.ACCEPT)
+        self._out.append(Write(op))
 
     def _objection(self, change: Change, quorum: int) -> str | None:
         voters = self.register.voters
@@ -407,10 +398,9 @@ class Voter:
                 self._on_promise_written(event)
             case AcceptOp():
                 self._on_accept_written(event, event.op, now)
-            case CommitOp(change=change) | SnapshotOp(change=change) if (
-                event.verdict is WriteVerdict.DIVERGENT
-            ):
-                self._alarm(f"version {change.position.version} has two digests")
+            case CommitOp(change=change) | SnapshotOp(change=change):
+                if event.verdict is WriteVerdict.DIVERGENT:
+                    self._alarm(f"version {change.position.version} has two digests")
 
     def _on_promise_written(self, event: Written) -> None:
         assert isinstance(event.op, PromiseOp)
@@ -427,12 +417,11 @@ class Voter:
             self._settle_at = self._next_settle(now)
             if op.change is None:
                 self._drop_stages(op.base, op.ballot)
+
         lagging = self._in_phase(Phase.CATCHING_UP)
         for session in self._in_phase(Phase.ACCEPTING):
-            if (
-                not isinstance(session.message, Prepare | Abort)
-                or session.message.ballot != op.ballot
-            ):
+            message = session.message
+            if not isinstance(message, Prepare | Abort) or message.ballot != op.ballot:
                 continue
             match event.verdict:
                 case WriteVerdict.DONE | WriteVerdict.REPEATED:
@@ -451,6 +440,7 @@ class Voter:
                     # A newer change was committed, and its event is about to arrive. Wait for the
                     # event before retrying.
                     session.move(VoterTrigger.LAG)
+
         for session in lagging:
             self._again(session, now)
 
@@ -460,18 +450,13 @@ class Voter:
             self.abstains = abstention(self.me, event.register.voters, self._departed)
         self.register = event.register
         self._staged.pop(event.change.position.digest, None)
+
         own = self.record.accepted.change if self.record.accepted else None
-        if (
-            own is not None
-            and own.base == event.change.base
-            and own.position != event.change.position
-        ):
-            self._out.append(
-                Aborted(
-                    own,
-                    f"another change took its place at version {event.register.position.version}",
-                )
-            )
+        winner = event.change
+        if own is not None and own.base == winner.base and own.position != winner.position:
+            reason = f"another change took its place at version {event.register.position.version}"
+            self._out.append(Aborted(own, reason))
+
         self._held.clear()
         self._drop_stages(event.change.base)
         self._release_held(now)
@@ -480,19 +465,14 @@ class Voter:
 
     def _on_staged(self, event: ObjectsStaged, now: float) -> None:
         for session in self._in_phase(Phase.STAGING):
-            if (
-                isinstance(session.message, Prepare)
-                and session.message.change.position.digest == event.digest
-            ):
-                if event.problem:
-                    self._vote(session, VoteKind.NO, event.problem)
-                else:
-                    known = self._staged.get(event.digest)
-                    ballot = (
-                        max(known[1], session.message.ballot) if known else session.message.ballot
-                    )
-                    self._staged[event.digest] = (session.message.change, ballot)
-                    self._again(session, now)
+            message = session.message
+            if not isinstance(message, Prepare) or message.change.position.digest != event.digest:
+                continue
+            if event.problem:
+                self._vote(session, VoteKind.NO, event.problem)
+            else:
+                self._keep_staged(message.change, message.ballot)
+                self._again(session, now)
 
     def _on_keepalive(self, ballot: Ballot, now: float) -> None:
         """Gives more time to a ballot whose coordinator still waits for it, and holds back rival
@@ -501,7 +481,8 @@ class Voter:
             if not isinstance(session.message, Commit) and session.message.ballot == ballot:
                 session.deadline_at = max(session.deadline_at, now + self._timing.prepare_s)
         if self.record.in_doubt is not None and self.record.accepted_ballot == ballot:
-            self._accepted_at, self._settle_at = now, self._next_settle(now)
+            self._accepted_at = now
+            self._settle_at = self._next_settle(now)
             self._held.clear()
             for session in self._in_phase(Phase.HELD):
                 session.held_until = min(now + self._timing.hold_s, session.deadline_at)
@@ -510,22 +491,17 @@ class Voter:
         """Tells each coordinator whose request has waited for a while that this voter is working on
         it (C14). Returns when the next keepalives are due."""
         timing = self._timing
-        latest = dict[NodeId, Ballot]()
+        version = self.register.position.version
+        latest: dict[NodeId, Ballot] = {}
         since = math.inf
         for session in self._sessions.values():
-            if (
-                isinstance(session.message, Prepare)
-                and session.message.change.base.version < self.register.position.version
-            ):
+            message = session.message
+            if isinstance(message, Prepare) and message.change.base.version < version:
                 continue  # that version is decided, so nobody needs to wait for its round
-            if (
-                not isinstance(session.message, Commit)
-                and now < session.arrived_at + timing.limit_s
-            ):
-                latest[session.sender] = max(
-                    session.message.ballot, latest.get(session.sender, NO_BALLOT)
-                )
+            if not isinstance(message, Commit) and now < session.arrived_at + timing.limit_s:
+                latest[session.sender] = max(message.ballot, latest.get(session.sender, NO_BALLOT))
                 since = min(since, session.arrived_at)
+
         if now >= max(since, self._kept_alive_at) + timing.keepalive_s:
             self._kept_alive_at = now
             self._out += (SendKeepalive((sender,), ballot) for sender, ballot in latest.items())
@@ -544,44 +520,50 @@ class Voter:
         if doubts and now >= self._settle_at:
             self._settle_at = self._next_settle(now)
             self._out.append(Settle())
+
         waiting = [session for session in self._sessions.values() if session.phase not in _WRITING]
-        wishes = [
+        wake_times = [
             session.held_until if session.phase is Phase.HELD else session.deadline_at
             for session in waiting
         ]
         if doubts:
-            wishes.append(self._settle_at)
-        if self._sessions and (keepalive_at := self._keep_alive(now)) < math.inf:
-            wishes.append(keepalive_at)
-        if wishes:
-            self._out.append(Wake(min(wishes)))
+            wake_times.append(self._settle_at)
+        if self._sessions:
+            keepalive_at = self._keep_alive(now)
+            if keepalive_at < math.inf:
+                wake_times.append(keepalive_at)
+        if wake_times:
+            self._out.append(Wake(min(wake_times)))
 
     def _too_late(self, session: VoterSession, reason: str) -> None:
         self._vote(session, VoteKind.LAGGING, reason)
 
     # ------------------------------------------------------------ helpers
 
+    def _keep_staged(self, change: Change, ballot: Ballot) -> None:
+        """Record a staged change, with the highest ballot at which it was prepared."""
+        digest = change.position.digest
+        if digest in self._staged:
+            _, known_ballot = self._staged[digest]
+            ballot = max(known_ballot, ballot)
+        self._staged[digest] = (change, ballot)
+
     def _drop_stages(self, base: Position, below: Ballot | None = None) -> None:
-        """Discard the staged changes that can no longer commit after an abort (V4) or a commit on
-        ``base``."""
+        """Discard the staged changes that an abort (V4) or a commit on ``base`` has ruled out."""
         for digest, (change, ballot) in list(self._staged.items()):
             if change.base.version <= base.version and (below is None or ballot < below):
                 del self._staged[digest]
                 self._out.append(Discard(change))
 
     def _next_settle(self, now: float) -> float:
-        return (
-            now
-            + self._timing.of(self.record.in_doubt).prepare_s
-            + self._spread * self._timing.doubt_jitter_s
-        )
+        prepare_s = self._timing.of(self.record.in_doubt).prepare_s
+        jitter_s = self._spread * self._timing.doubt_jitter_s
+        return now + prepare_s + jitter_s
 
     def _in_phase(self, *phases: Phase) -> list[VoterSession]:
-        return (
-            [session for session in self._sessions.values() if session.phase in phases]
-            if self._sessions
-            else []
-        )
+        if not self._sessions:
+            return []
+        return [session for session in self._sessions.values() if session.phase in phases]
 
     def _again(self, session: VoterSession, now: float) -> None:
         session.move(VoterTrigger.RECHECK)
@@ -601,18 +583,16 @@ class Voter:
     def _promise(self, session: VoterSession, ballot: Ballot, record: AcceptorRecord) -> None:
         """Send the promise. It names the same voter set as the claim, even if a handover was
         committed in the meantime (P1)."""
-        self._answer(
-            session,
-            Promise(
-                self.register.repository,
-                session.message.voters,
-                ballot,
-                self._incarnation,
-                record.accepted,
-                record.committed,
-                staged=False,
-            ),
+        promise = Promise(
+            repository=self.register.repository,
+            voters=session.message.voters,
+            ballot=ballot,
+            incarnation=self._incarnation,
+            accepted=record.accepted,
+            committed=record.committed,
+            staged=False,
         )
+        self._answer(session, promise)
 
     def _vote(self, session: VoterSession, kind: VoteKind, reason: str = "") -> None:
         message = session.message
@@ -621,21 +601,19 @@ class Voter:
             return
         none = isinstance(message, Abort)
         position = message.base if isinstance(message, Abort) else message.change.position
-        self._answer(
-            session,
-            Vote(
-                message.repository,
-                message.voters,
-                message.ballot,
-                message.quorum,
-                kind,
-                position,
-                self.register.position,
-                self._incarnation,
-                none,
-                reason,
-            ),
+        vote = Vote(
+            repository=message.repository,
+            voters=message.voters,
+            ballot=message.ballot,
+            quorum=message.quorum,
+            kind=kind,
+            position=position,
+            committed=self.register.position,
+            incarnation=self._incarnation,
+            none=none,
+            reason=reason,
         )
+        self._answer(session, vote)
 
     def _refuse(
         self, session: VoterSession, reason: str = "", promised: Ballot | None = None
@@ -644,12 +622,8 @@ class Voter:
         if isinstance(message, Commit):
             self._end(session)  # a commit has no reply (V3)
         else:
-            self._answer(
-                session,
-                Refused(
-                    message.repository, message.ballot, promised or self.record.promised, reason
-                ),
-            )
+            promised = promised or self.record.promised
+            self._answer(session, Refused(message.repository, message.ballot, promised, reason))
 
     def _diverged(self, session: VoterSession, reason: str) -> None:
         self._alarm(reason)

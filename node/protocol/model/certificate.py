@@ -80,7 +80,13 @@ class Certificate:
 
     def statement(self, kind: StatementKind, incarnation: int) -> Statement:
         return Statement(
-            kind, self.repository, self.voters, self.quorum, self.position, self.ballot, incarnation
+            kind=kind,
+            repository=self.repository,
+            voters=self.voters,
+            quorum=self.quorum,
+            position=self.position,
+            ballot=self.ballot,
+            incarnation=incarnation,
         )
 
     def flaw(self, voters: VoterSet, verify: Callable[[NodeId, bytes, bytes], bool]) -> str | None:

@@ -210,14 +210,13 @@ class Request:
                 f"a request can have at most {UPDATES_PER_REQUEST_MAX} ref updates and "
                 f"{PACKS_PER_REQUEST_MAX} packs"
             )
-        if self.replaces and (
-            self.updates or self.head or not self.packs or len(self.replaces) > REPLACED_MAX
-        ):
+        moves_refs = bool(self.updates or self.head)
+        if self.replaces and (moves_refs or not self.packs or len(self.replaces) > REPLACED_MAX):
             raise ValueError(
                 f"a repack must add a pack, replace at most {REPLACED_MAX} packs, "
                 "and leave refs unchanged"
             )
-        if self.lfs and (self.updates or self.head or self.packs):
+        if self.lfs and (moves_refs or self.packs):
             raise ValueError("a request for large files or locks must not change refs or packs")
         if self.parent:
             check_repo_id(self.parent)
@@ -241,8 +240,7 @@ class Needs:
 
 
 class _Remembered:
-    """Cached values of a ``Change``, which are not part of its ``==``, ``hash``, ``repr`` or
-    encoding."""
+    """Cached values of a ``Change``. Its ``==``, ``hash``, ``repr`` and encoding omit them."""
 
     __slots__ = ("_packs", "_position")
     _position: Position
@@ -277,46 +275,47 @@ class Change(_Remembered):
             )
         if creates and RepositoryName.parse(self.name).key != self.repository:
             raise ValueError("the repository name does not match the change's repository ID")
+        for request in self.requests:
+            self._check_request(request)
+
+    def _check_request(self, request: Request) -> None:
+        """Raises ``ValueError`` unless the request fits this kind of change."""
+        if request.object_format is not UNSET and self.kind is not ChangeKind.CREATE:
+            raise ValueError("only a creation may choose an object format")
+
+        shared = len(self.requests) > 1
+        changes_content = bool(request.updates or request.head or request.packs)
         replacing = self.kind in REPLACING
         marks = self.kind is ChangeKind.MARK
-        for request in self.requests:
-            if request.object_format is not UNSET and not creates:
-                raise ValueError("only a creation may choose an object format")
-            if replacing != bool(request.replaces) or (
-                (replacing or marks) and len(self.requests) > 1
-            ):
-                raise ValueError(
-                    "a repack or sweep must replace packs, and no other change may do so; "
-                    "a mark, repack or sweep must have exactly one request"
-                )
-            if marks != (request.keeps_from > 0) or (
-                marks and (request.updates or request.head or request.packs)
-            ):
-                raise ValueError(
-                    "keeps_from is required for a mark and invalid otherwise; "
-                    "a mark must not change refs or packs"
-                )
-            if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
-                raise ValueError(
-                    "the change's kind does not match its update of large files or locks"
-                )
-            if request.lfs and not request.lfs.adds and len(self.requests) > 1:
-                raise ValueError(
-                    "a change that drops files or changes a lock must have exactly one request"
-                )
-            hands_over = request.handover is not UNSET
-            labels = request.label is not UNSET
-            if hands_over != (self.kind is ChangeKind.HANDOVER) or labels != (
-                self.kind is ChangeKind.LABEL
-            ):
-                raise ValueError("the change's kind does not match its handover or label")
-            if (hands_over or labels) and (
-                len(self.requests) > 1 or request.updates or request.head or request.packs
-            ):
-                raise ValueError(
-                    "a handover or a label must have exactly one request, "
-                    "and must not change refs or packs"
-                )
+        if replacing != bool(request.replaces) or ((replacing or marks) and shared):
+            raise ValueError(
+                "a repack or sweep must replace packs, and no other change may do so; "
+                "a mark, repack or sweep must have exactly one request"
+            )
+        if marks != (request.keeps_from > 0) or (marks and changes_content):
+            raise ValueError(
+                "keeps_from is required for a mark and invalid otherwise; "
+                "a mark must not change refs or packs"
+            )
+
+        if (request.lfs or self.kind in LFS) and _kind_of(request.lfs) is not self.kind:
+            raise ValueError("the change's kind does not match its update of large files or locks")
+        if request.lfs and not request.lfs.adds and shared:
+            raise ValueError(
+                "a change that drops files or changes a lock must have exactly one request"
+            )
+
+        has_handover = request.handover is not UNSET
+        has_label = request.label is not UNSET
+        needs_handover = self.kind is ChangeKind.HANDOVER
+        needs_label = self.kind is ChangeKind.LABEL
+        if has_handover != needs_handover or has_label != needs_label:
+            raise ValueError("the change's kind does not match its handover or label")
+        if (has_handover or has_label) and (shared or changes_content):
+            raise ValueError(
+                "a handover or a label must have exactly one request, "
+                "and must not change refs or packs"
+            )
 
     @property
     def handover(self) -> Handover | None:
@@ -364,9 +363,8 @@ class Change(_Remembered):
         try:
             return self._packs
         except AttributeError:
-            packs = tuple(
-                dict.fromkeys(pack for request in self.requests for pack in request.packs)
-            )
+            named = (pack for request in self.requests for pack in request.packs)
+            packs = tuple(dict.fromkeys(named))
             object.__setattr__(self, "_packs", packs)
             return packs
 
@@ -425,6 +423,6 @@ class Change(_Remembered):
 def _kind_of(update: LfsUpdate | None) -> ChangeKind | None:
     if update is None:
         return None
-    return (
-        ChangeKind.UPLOAD if update.adds else ChangeKind.DROP if update.drops else ChangeKind.LOCK
-    )
+    if update.adds:
+        return ChangeKind.UPLOAD
+    return ChangeKind.DROP if update.drops else ChangeKind.LOCK

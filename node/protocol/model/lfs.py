@@ -157,5 +157,10 @@ def file_named_by(blob: bytes) -> Digest | None:
     Like git-lfs, this accepts the format's older names, extensions, and any white space. If it
     missed a pointer, the next garbage collection would drop that pointer's file (L5).
     """
-    found = _FILE.search(blob) if len(blob) in SIZES and _VERSION.match(blob) else None
-    return Digest(name) if found and (name := found[1].decode()) != _EMPTY else None
+    if len(blob) not in SIZES or not _VERSION.match(blob):
+        return None
+    found = _FILE.search(blob)
+    if not found:
+        return None
+    name = found[1].decode()
+    return None if name == _EMPTY else Digest(name)

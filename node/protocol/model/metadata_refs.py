@@ -50,16 +50,16 @@ def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
 def shown_count(request: Request) -> int:
     """Counts the updates that are not metadata.
     Those come last in a request, and only a release's tag can precede them."""
-    return len(
-        shown_updates(request.updates)
-        if request.updates and is_metadata(request.updates[-1].ref)
-        else request.updates
-    )
+    if request.updates and is_metadata(request.updates[-1].ref):
+        return len(shown_updates(request.updates))
+    return len(request.updates)
 
 
 def metadata_written(request: Request) -> str:
-    """Returns a short description of a request that writes only metadata, or "" for any other
-    request."""
-    if not (request.updates and is_metadata(ref := request.updates[0].ref)):
+    """Briefly describes a request that writes only metadata. Returns "" for any other request."""
+    if not request.updates:
+        return ""
+    ref = request.updates[0].ref
+    if not is_metadata(ref):
         return ""
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

@@ -36,7 +36,9 @@ REFUSED_NAMESPACES = {
 """Maps each forbidden namespace (ignoring case) to the reason.
 Never add one, because stored changes are checked too (U1)."""
 
-HIDDEN_PREFIX, CONFLICTS_PREFIX = NODE_PREFIXES = "refs/home/", "refs/conflicts/"
+HIDDEN_PREFIX = "refs/home/"
+CONFLICTS_PREFIX = "refs/conflicts/"
+NODE_PREFIXES = (HIDDEN_PREFIX, CONFLICTS_PREFIX)
 """From cluster level 2 on, nodes write refs with these prefixes for outposts
 (``outpost_refs.py``)."""
 
@@ -122,8 +124,8 @@ class RepositoryName:
         """Parse the name of a new repository.
         It must not end in a dot, although earlier releases allowed such names."""
         found = cls.parse(text)
-        for what, part in (("owner", found.owner), ("repository", found.name)):
-            _check_last(what, part)
+        _check_last("owner", found.owner)
+        _check_last("repository", found.name)
         return found
 
     @property
@@ -235,11 +237,9 @@ def check_writable_ref(text: str) -> RefName:
 
 def check_stored_ref(text: str) -> RefName:
     """Return the ref if a client or a node may write it. Raises ``BadRefName`` otherwise."""
-    return (
-        check_ref_format(text, _HIDDEN_LENGTH_MAX)
-        if text.startswith(NODE_PREFIXES)
-        else check_writable_ref(text)
-    )
+    if text.startswith(NODE_PREFIXES):
+        return check_ref_format(text, _HIDDEN_LENGTH_MAX)
+    return check_writable_ref(text)
 
 
 def check_deletable_ref(text: str) -> RefName:

@@ -35,7 +35,8 @@ _UNNAMED = "conflicts"
 
 
 def common_ref(ref: str) -> RefName:
-    return RefName(f"{HIDDEN_PREFIX}{ref.count('/') + 1}{ref.removeprefix('refs')}")
+    depth = ref.count("/") + 1
+    return RefName(f"{HIDDEN_PREFIX}{depth}{ref.removeprefix('refs')}")
 
 
 def receipt_ref(outpost: str) -> RefName:
@@ -72,17 +73,17 @@ def conflict_of(name: str) -> tuple[str, RefName | None]:
     The name is ``None`` if the conflict ref does not encode it."""
     region, _, rest = name.removeprefix(CONFLICTS_PREFIX).partition("/")
     ref = rest.rpartition("/")[0]
-    return region, None if ref.partition("/")[0] == _UNNAMED else RefName(f"refs/{ref}")
+    if ref.partition("/")[0] == _UNNAMED:
+        return region, None
+    return region, RefName(f"refs/{ref}")
 
 
 def recovered_ref(ref: str) -> RefName:
     """Returns the name under which a conflict ref is copied.
     Any other ref is returned unchanged."""
-    return RefName(
-        RECOVERED_PREFIX + ref.removeprefix(CONFLICTS_PREFIX)
-        if ref.startswith(CONFLICTS_PREFIX)
-        else ref
-    )
+    if ref.startswith(CONFLICTS_PREFIX):
+        return RefName(RECOVERED_PREFIX + ref.removeprefix(CONFLICTS_PREFIX))
+    return RefName(ref)
 
 
 def is_kept_ref(ref: str, oid: Oid) -> bool:

@@ -39,9 +39,8 @@ class RefTable(Table[RefName, Ref]):
     def __init__(self, refs: Mapping[RefName, Ref] | None = None) -> None:
         super().__init__(refs)
         self.branches = sum(ref.startswith("refs/heads/") for ref in self)
-        self.folders = Table[RefName, int](
-            Counter(parent for ref in self for parent in _parents(ref))
-        )
+        counts = Counter(parent for ref in self for parent in _parents(ref))
+        self.folders = Table[RefName, int](counts)
 
     @property
     def resident(self) -> "RefTable":
@@ -57,16 +56,20 @@ class RefTable(Table[RefName, Ref]):
         counts: dict[RefName, int] = {}
         branches = self.branches
         for ref, value in changes.items():
-            if more := (value is not None) - (ref in self):
-                branches += more * ref.startswith("refs/heads/")
-                for parent in _parents(ref):
-                    counts[parent] = counts.get(parent, self.folders.get(parent, 0)) + more
+            exists = value is not None
+            if exists == (ref in self):
+                continue
+            step = 1 if exists else -1
+            if ref.startswith("refs/heads/"):
+                branches += step
+            for parent in _parents(ref):
+                counts[parent] = counts.get(parent, self.folders.get(parent, 0)) + step
+
         twin = super().changed(changes)
-        twin.folders = (
-            self.folders.changed({name: count or None for name, count in counts.items()})
-            if counts
-            else self.folders
-        )
+        twin.folders = self.folders
+        if counts:
+            folder_changes = {name: count or None for name, count in counts.items()}
+            twin.folders = self.folders.changed(folder_changes)
         twin.branches = branches
         return twin
 
@@ -96,18 +99,19 @@ class Draft:
         if update.old != (current.oid if current else ZERO_OID):
             return _stale(update, current)
         if update.deletes:
-            return (
-                "deletion of the current branch prohibited"
-                if current and update.ref == self.head
-                else None
-            )
+            if current and update.ref == self.head:
+                return "deletion of the current branch prohibited"
+            return None
         return None if current else self._conflict(update.ref)
 
     def apply(self, update: RefUpdate) -> None:
         """Apply ``update``, which must have passed ``refuses``."""
-        if more := (update.new != ZERO_OID) - (update.old != ZERO_OID):
+        existed = update.old != ZERO_OID
+        exists = update.new != ZERO_OID
+        if exists != existed:
+            step = 1 if exists else -1
             for parent in _parents(update.ref):
-                self._more_below[parent] = self._more_below.get(parent, 0) + more
+                self._more_below[parent] = self._more_below.get(parent, 0) + step
         self._changes[update.ref] = value_of(update)
 
     def refuses_head(self, head: RefName | None) -> str | None:
@@ -124,9 +128,10 @@ class Draft:
     def head_after(self) -> RefName | None:
         """Return a new target for HEAD if HEAD names a missing branch and a suitable one exists.
         Otherwise return ``None``."""
-        if self._get(self.head) or not (
-            self._refs.branches or any(ref.startswith("refs/heads/") for ref in self._changes)
-        ):
+        if self._get(self.head):
+            return None
+        changed_branches = (ref for ref in self._changes if ref.startswith("refs/heads/"))
+        if not self._refs.branches and not any(changed_branches):
             return None
         return choose_default(self._below("refs/heads"))
 
@@ -147,9 +152,11 @@ class Draft:
             # A folder that this draft added to is not a ref.
             if self._more_below.get(parent, 0) <= 0 and self._get(parent):
                 return f"cannot create '{ref}': '{parent}' exists"
-        if not self._refs.folders.get(ref, 0) + self._more_below.get(ref, 0):
+        refs_below = self._refs.folders.get(ref, 0) + self._more_below.get(ref, 0)
+        if not refs_below:
             return None
-        return f"cannot create '{ref}': '{next(iter(self._below(ref)))}' exists"
+        child = next(iter(self._below(ref)))
+        return f"cannot create '{ref}': '{child}' exists"
 
 
 def value_of(update: RefUpdate) -> Ref | None:
@@ -170,7 +177,8 @@ def _stale(update: RefUpdate, current: Ref | None) -> str:
 
 
 def _parents(ref: RefName) -> Iterable[RefName]:
-    """``refs/heads/a/b`` → ``refs/heads/a``; the namespaces themselves are not refs and are left
-    out."""
+    """``refs/heads/a/b`` → ``refs/heads/a``. The namespaces are not refs, and are left out."""
     parts = ref.split("/")
-    return (RefName("/".join(parts[:n])) for n in range(3, len(parts))) if len(parts) > 3 else ()
+    if len(parts) <= 3:
+        return ()
+    return (RefName("/".join(parts[:n])) for n in range(3, len(parts)))

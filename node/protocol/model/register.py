@@ -1,5 +1,4 @@
-"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and pure functions of
-it.
+"""The register's value (refs, HEAD, packs, large files, locks, "deleted"), and its pure functions.
 
 ``refuses`` returns why a change is impossible, and ``applied`` returns the value after a change.
 Both depend only on the value, so all voters at one base give the same answer. A change recovered in
@@ -90,8 +89,7 @@ class Register:
 
     @property
     def takes_any_format(self) -> bool:
-        """Whether the object format is still undecided, so that the first push will determine
-        it."""
+        """Whether the object format is undecided, so that the first push will determine it."""
         return self.chosen_format is None and not (self.packs.count or self.refs.count)
 
     @property
@@ -107,12 +105,9 @@ class Register:
             facts += f" labeled {self.labeled}"
         if self.chosen_format:
             facts += f" format {self.chosen_format.value}"
-        return digest_of(
-            "gitquorum-value-v1",
-            self.repository,
-            self.voters.digest,
-            f"{facts} {self.marked}" if self.marked else facts,
-        )
+        if self.marked:
+            facts += f" {self.marked}"
+        return digest_of("gitquorum-value-v1", self.repository, self.voters.digest, facts)
 
     @property
     def pack_bytes(self) -> int:
@@ -121,11 +116,10 @@ class Register:
     @property
     def marked_packs(self) -> tuple[str, ...]:
         """The sorted names of the packs that are waiting for the garbage collection (K3)."""
-        return (
-            tuple(sorted(name for name, each in self.packs.items() if each.version < self.marked))
-            if self.marked
-            else ()
-        )
+        if not self.marked:
+            return ()
+        names = (name for name, each in self.packs.items() if each.version < self.marked)
+        return tuple(sorted(names))
 
     def needs(self, since: int) -> Needs:
         """The packs that were added after version ``since``, oldest first."""
@@ -146,8 +140,7 @@ class Register:
         return self._after(change, change.position)
 
     def value_after(self, change: Change) -> Digest:
-        """Return the digest of the value after ``change``, which ``change.value`` must equal
-        (K6)."""
+        """Return the value's digest after ``change``, which ``change.value`` must equal (K6)."""
         return self._after(change, self.position).value
 
     def _after(self, change: Change, at: Position) -> "Register":
@@ -156,27 +149,27 @@ class Register:
             assert change.voters is not None
             head = change.requests[0].head or DEFAULT_HEAD
             return Register(
-                self.repository,
-                change.voters,
-                at,
-                True,
-                change.name,
-                head,
-                EMPTY,
-                self.deleted_at_version,
+                repository=self.repository,
+                voters=change.voters,
+                position=at,
+                exists=True,
+                name=change.name,
+                head=head,
+                refs=EMPTY,
+                deleted_at_version=self.deleted_at_version,
                 labeled=self.labeled,
                 chosen_format=change.chosen_format,
             )
         if change.kind is ChangeKind.DELETE:
             return Register(
-                self.repository,
-                self.voters,
-                at,
-                False,
-                self.name,
-                self.head,
-                EMPTY,
-                version,
+                repository=self.repository,
+                voters=self.voters,
+                position=at,
+                exists=False,
+                name=self.name,
+                head=self.head,
+                refs=EMPTY,
+                deleted_at_version=version,
                 labeled=self.labeled,
                 chosen_format=self.chosen_format,
             )
@@ -187,9 +180,12 @@ class Register:
         if change.kind is ChangeKind.MARK:
             return replace(self, position=at, marked=version)
         if change.kind in LFS:
-            return self._after_lfs(
-                [request.lfs for request in change.requests if request.lfs], at, version
-            )
+            updates = [request.lfs for request in change.requests if request.lfs]
+            return self._after_lfs(updates, at, version)
+        return self._after_push(change, at, version)
+
+    def _after_push(self, change: Change, at: Position, version: int) -> "Register":
+        """Applies the refs and packs of a push, a repack or a sweep."""
         head = self.head
         refs: dict[RefName, Ref | None] = {}
         packs: dict[str, ListedPack | None] = {}
@@ -201,27 +197,23 @@ class Register:
                 packs[name] = None
             for pack in request.packs:
                 packs[pack.name] = ListedPack(pack, version)
-        table = self.refs.changed(refs)
-        listed = self.packs.changed(packs)
-        rest = (
-            self.marked,
-            self.files,
-            self.dropped,
-            self.locks,
-            self.labeled,
-            self.chosen_format or change.chosen_format,
-        )
+
         return Register(
-            self.repository,
-            self.voters,
-            at,
-            self.exists,
-            self.name,
-            head,
-            table,
-            self.deleted_at_version,
-            listed,
-            *rest,
+            repository=self.repository,
+            voters=self.voters,
+            position=at,
+            exists=self.exists,
+            name=self.name,
+            head=head,
+            refs=self.refs.changed(refs),
+            deleted_at_version=self.deleted_at_version,
+            packs=self.packs.changed(packs),
+            marked=self.marked,
+            files=self.files,
+            dropped=self.dropped,
+            locks=self.locks,
+            labeled=self.labeled,
+            chosen_format=self.chosen_format or change.chosen_format,
         )
 
     def _after_lfs(self, updates: list[LfsUpdate], at: Position, version: int) -> "Register":
@@ -239,11 +231,9 @@ class Register:
             if self.exists:
                 return Reason.REPOSITORY_EXISTS.sentence(self.name)
             known = self.position.version > 0
-            return (
-                "a creation never changes the voter set"
-                if known and change.voters != self.voters
-                else None
-            )
+            if known and change.voters != self.voters:
+                return "a creation never changes the voter set"
+            return None
         if handover := change.requests[0].handover:
             return handover.objection(self.voters)
         label = change.requests[0].label
@@ -258,11 +248,11 @@ class Register:
             return self._refuses_lfs(lfs)
         if change.kind in MAINTENANCE:
             return self._refuses_maintenance(change.kind, change.requests[0])
+
         draft = Draft(self.refs, self.head)
         for request in change.requests:
-            if (request.marked != self.marked or request.dropped != self.dropped) and (
-                request.updates or request.packs
-            ):
+            is_outdated = request.marked != self.marked or request.dropped != self.dropped
+            if is_outdated and (request.updates or request.packs):
                 return Reason.GC_BEGAN.sentence()
             for update in request.updates:
                 reason = draft.refuses(update)
@@ -289,35 +279,27 @@ class Register:
         checked the push before learning that the repository's format was decided."""
         if request.packs:
             return self.refuses_packs(request.packs)
-        pushed = next(
-            (update.object_format for update in request.updates if not update.deletes),
-            self.object_format,
-        )
+        formats = (update.object_format for update in request.updates if not update.deletes)
+        pushed = next(formats, self.object_format)
         return None if pushed is self.object_format else other_format(self.object_format, pushed)
 
     def _refuses_lfs(self, update: LfsUpdate) -> str | None:
         if update.locks:
-            full = (
-                f"the repository has {LOCKS_MAX:,} locks: unlock some"
-                if len(self.locks) >= LOCKS_MAX
-                else None
-            )
-            return "it is locked already" if update.locks.path in self.locks else full
+            if update.locks.path in self.locks:
+                return "it is locked already"
+            if len(self.locks) >= LOCKS_MAX:
+                return f"the repository has {LOCKS_MAX:,} locks: unlock some"
+            return None
         if update.unlocks:
-            return (
-                None
-                if self.locks.get(update.unlocks.path) == update.unlocks
-                else "there is no such lock"
-            )
+            is_held = self.locks.get(update.unlocks.path) == update.unlocks
+            return None if is_held else "there is no such lock"
         if not update.drops:
             return None
         if any(each.version > update.searched for each in self.packs.values()):
             return "a pack was added that was not searched for pointers"
-        if any(
-            name not in self.files or self.files[name].version > update.searched
-            for name in update.drops
-        ):
-            return "a file was added or removed since the search for pointers"
+        for name in update.drops:
+            if name not in self.files or self.files[name].version > update.searched:
+                return "a file was added or removed since the search for pointers"
         return None
 
     def _refuses_maintenance(self, kind: ChangeKind, request: Request) -> str | None:
@@ -326,17 +308,12 @@ class Register:
         if kind is ChangeKind.MARK:
             if not self.deleted_at_version < request.keeps_from <= self.position.version:
                 return f"{request.keeps_from} is not a version of this repository"
-            return (
-                f"it has more than {REPLACED_MAX} packs: wait for a repack"
-                if len(self.packs) > REPLACED_MAX
-                else None
-            )
+            if len(self.packs) > REPLACED_MAX:
+                return f"it has more than {REPLACED_MAX} packs: wait for a repack"
+            return None
         if kind is ChangeKind.SWEEP:
-            return (
-                None
-                if request.replaces == self.marked_packs
-                else "the packs that wait for the sweep have changed"
-            )
+            unchanged = request.replaces == self.marked_packs
+            return None if unchanged else "the packs that wait for the sweep have changed"
         gone = [name for name in request.replaces if name not in self.packs]
         if gone:
             return f"{gone[0]} is no longer a pack of this repository"
@@ -362,7 +339,5 @@ def other_format(own: ObjectFormat, pushed: ObjectFormat) -> str:
 def preferred(repository: RepoId, voters: VoterSet, alive: Iterable[NodeId]) -> NodeId | None:
     """Return the preferred writer, which is the first live voter by rendezvous hash (C7).
     Safety never depends on it."""
-    candidates = sorted(
-        set(alive).intersection(voters.nodes), key=lambda node: digest_of(repository, node)
-    )
-    return candidates[0] if candidates else None
+    candidates = set(alive).intersection(voters.nodes)
+    return min(candidates, key=lambda node: digest_of(repository, node), default=None)

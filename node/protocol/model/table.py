@@ -45,11 +45,12 @@ class Table(Mapping[Key, Value]):
         total = self.sum
         for key, new in changes.items():
             if (old := self.get(key)) is not None:
-                length = length - 1
-                total = total - entry_hash(key, old)
+                length -= 1
+                total -= entry_hash(key, old)
             if new is not None:
-                length = length + 1
-                total = total + entry_hash(key, new)
+                length += 1
+                total += entry_hash(key, new)
+
         twin = object.__new__(type(self))
         twin._large = self._large
         twin._small = {**self._small, **changes}
@@ -66,23 +67,23 @@ class Table(Mapping[Key, Value]):
         if self._large is earlier._large:
             ours = self._small
             theirs = earlier._small
-            keys = {key for key, value in ours.items() if theirs.get(key, self) is not value} | (
-                theirs.keys() - ours.keys()
-            )
+            keys = {key for key, value in ours.items() if theirs.get(key, self) is not value}
+            keys = keys | (theirs.keys() - ours.keys())
             return {key for key in keys if self.get(key) != earlier.get(key)}
         before = earlier._flattened()
         after = self._flattened()
-        moved = {
-            key
-            for key, value in after.items()
-            if (old := before.get(key)) is not value and old != value
-        }
+        moved = set()
+        for key, value in after.items():
+            old = before.get(key)
+            if old is not value and old != value:
+                moved.add(key)
         return moved | (before.keys() - after.keys())
 
     def get(self, key: Key, default: Any = None) -> Any:
         if key in self._small:
             return default if self._small[key] is None else self._small[key]
-        return self._large[key] if key in self._large else default  # noqa: SIM401  (a call less on every push)
+        # Avoiding ``get`` saves a call on every push.
+        return self._large[key] if key in self._large else default  # noqa: SIM401
 
     def __getitem__(self, key: Key) -> Value:
         value = self._small[key] if key in self._small else self._large[key]

@@ -34,11 +34,9 @@ class Barrier:
 def moved(asked: VoterSet, answer: Status) -> Moved | None:
     """Returns the newer voter set reported in ``answer``, if any.
     The caller catches up and queries the new voters (P1)."""
-    return (
-        Moved(answer.committed, answer.in_force)
-        if answer.in_force and answer.in_force.number > asked.number
-        else None
-    )
+    if answer.in_force and answer.in_force.number > asked.number:
+        return Moved(answer.committed, answer.in_force)
+    return None
 
 
 def fresh(answers: Mapping[NodeId, Status], known: Incarnations) -> dict[NodeId, Status]:

@@ -65,9 +65,9 @@ def steps(
                 divergent=divergent,
             )
         position = entry.change.position
-        out.append(
-            Step(entry.change, entry.certificate, position.version > page.deleted_at_version)
-        )
+        needs_objects = position.version > page.deleted_at_version
+        out.append(Step(entry.change, entry.certificate, needs_objects))
+
         if entry.certificate is not None:
             if entry.certificate.position != position:
                 raise HistoryRefused(
@@ -90,9 +90,10 @@ def deciders(here: Register, entries: Sequence[HistoryEntry]) -> dict[Position, 
     A creation names its own voters."""
     found: dict[Position, VoterSet] = {}
     voters = here.voters
-    for change in (
-        entry.change for entry in entries if entry.change.base.version >= here.position.version
-    ):
+    for entry in entries:
+        change = entry.change
+        if change.base.version < here.position.version:
+            continue
         if not change.base.version:
             voters = change.voters or change.voters_before(voters)
         found[change.base] = voters
@@ -109,14 +110,11 @@ def leading_to(
     if not entries:
         raise HistoryRefused(f"the peer does not have version {last.version}")
     for entry in reversed(entries):
-        proof = entry.certificate or entry.change
-        if (entry.change.repository, entry.change.position, proof.position) != (
-            repository,
-            last,
-            last,
-        ):
+        change = entry.change
+        proof = entry.certificate or change
+        if change.repository != repository or change.position != last or proof.position != last:
             raise HistoryRefused(f"the peer's history does not lead to {last}")
-        last = entry.change.base
+        last = change.base
     return list(entries)
 
 

@@ -48,13 +48,10 @@ class JournalEpoch:
     def behind(self, seen: "JournalEpoch") -> str:
         """Return why this epoch is older than ``seen``, which the same node reported earlier.
         Return "" if it is not older."""
-        if seen.incarnation != self.incarnation:
-            newer = seen.incarnation > self.incarnation
-            return (
-                f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}"
-                if newer
-                else ""
-            )
+        if seen.incarnation < self.incarnation:
+            return ""
+        if seen.incarnation > self.incarnation:
+            return f"incarnation {seen.incarnation} of it is known, this one is {self.incarnation}"
         if seen.journal != self.journal:
             return f"incarnation {seen.incarnation} was journal {seen.journal}, not {self.journal}"
         if seen.lost or self.lacks(seen):
@@ -79,23 +76,17 @@ class JournalEpoch:
     def answers_behind(self, seen: "JournalEpoch") -> str:
         """Like ``behind``, but for the epoch in a reply.
         Replies can be delayed, so the same process may show fewer writes."""
-        same = (seen.incarnation, seen.journal, seen.boot, seen.boot_id) == (
-            self.incarnation,
-            self.journal,
-            self.boot,
-            self.boot_id,
-        )
-        return "" if same and not seen.lost else self.behind(seen)
+        same_journal = seen.incarnation == self.incarnation and seen.journal == self.journal
+        same_process = same_journal and seen.boot == self.boot and seen.boot_id == self.boot_id
+        return "" if same_process and not seen.lost else self.behind(seen)
 
     def later(self, other: "JournalEpoch | None") -> "JournalEpoch":
         """The newer of two epochs of one node."""
-        if other is None or (other.incarnation, other.boot, other.writes) <= (
-            self.incarnation,
-            self.boot,
-            self.writes,
-        ):
+        if other is None:
             return self
-        return other
+        ours = (self.incarnation, self.boot, self.writes)
+        theirs = (other.incarnation, other.boot, other.writes)
+        return other if theirs > ours else self
 
 
 def merge_epochs(known: JournalEpoch | None, heard: JournalEpoch) -> tuple[bool, JournalEpoch]:
@@ -123,19 +114,14 @@ def together(*epochs: JournalEpoch) -> JournalEpoch:
     Two different processes with the same ``boot`` count are a contradiction too, because their
     order cannot be determined.
     """
-    return reduce(
-        _both, sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes))
-    )
+    oldest_first = sorted(epochs, key=lambda epoch: (epoch.incarnation, epoch.boot, epoch.writes))
+    return reduce(_both, oldest_first)
 
 
 def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
     _, newest = merge_epochs(known, heard)
-    twice = (known.incarnation, known.journal, known.boot) == (
-        heard.incarnation,
-        heard.journal,
-        heard.boot,
-    )
-    if twice and known.boot_id != heard.boot_id:
+    same_journal = known.incarnation == heard.incarnation and known.journal == heard.journal
+    if same_journal and known.boot == heard.boot and known.boot_id != heard.boot_id:
         return replace(newest, writes=max(known.writes, heard.writes), lost=True)
     return newest
 
@@ -143,17 +129,18 @@ def _both(known: JournalEpoch, heard: JournalEpoch) -> JournalEpoch:
 def outdated(
     answered: Mapping[NodeId, JournalEpoch], seen: Iterable[tuple[NodeId, JournalEpoch]]
 ) -> frozenset[NodeId]:
-    """Return the nodes that answered with an older epoch than the one recorded for them in
-    ``seen``."""
+    """Return the nodes that answered with an older epoch than ``seen`` records for them."""
     known = {node: [epoch] for node, epoch in answered.items()}
     for node, epoch in seen:
         if node in known:
             known[node].append(epoch)
-    return frozenset(
-        node
-        for node, epoch in answered.items()
-        if not merge_epochs(together(*known[node]), epoch)[0]
-    )
+
+    behind = []
+    for node, epoch in answered.items():
+        acceptable, _ = merge_epochs(together(*known[node]), epoch)
+        if not acceptable:
+            behind.append(node)
+    return frozenset(behind)
 
 
 class MemberState(Enum):

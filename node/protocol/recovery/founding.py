@@ -93,10 +93,13 @@ def founding(
         return Found(members[min(members)].founders)
     if journal in own:
         return Found(own)  # resume a founding that was interrupted after its confirmation
-    missing = tuple(node for node in others if node not in heard or not _is_unused(heard[node][1]))
+
+    unused = {node: uuid for node, (uuid, record) in heard.items() if _is_unused(record)}
+    missing = tuple(node for node in others if node not in unused)
     if missing or own:
         return Undecided(missing)
-    return Found(tuple(sorted((journal, *(heard[node][0] for node in others)))))
+    journals = [journal] + [unused[node] for node in others]
+    return Found(tuple(sorted(journals)))
 
 
 def _is_unused(record: MemberRecord) -> bool:

@@ -1,7 +1,8 @@
 """A hash tree over (repository, version, digest), for anti-entropy (R3). Nodes that agree need only
 one comparison.
 
-    root ── 16 subtrees ── … ── 16⁴ buckets, each with the positions of the repositories whose SHA-256 has that prefix
+    root ── 16 subtrees ── … ── 16⁴ buckets, each with the positions of the repositories
+                                whose SHA-256 has that prefix
 
 A subtree's hash is the XOR of the hashes of all leaves below it, plus their count. An update takes
 one step per level, and the order of updates does not matter. Two trees are compared from the root
@@ -127,12 +128,19 @@ class HashTree:
         if before == position:
             return
         self._cells.set_leaf(path, repository, position)
-        change = reduce(xor, (_hash(repository, at) for at in (before, position) if at is not None))
+
+        added = 0
+        change = 0
+        if before is not None:
+            added -= 1
+            change ^= _hash(repository, before)
+        if position is not None:
+            added += 1
+            change ^= _hash(repository, position)
         for depth in range(DEPTH + 1):
-            count, total = self._cells.sum(path[:depth])
-            self._cells.set_sum(
-                path[:depth], Sum(count + (before is None) - (position is None), total ^ change)
-            )
+            prefix = path[:depth]
+            count, total = self._cells.sum(prefix)
+            self._cells.set_sum(prefix, Sum(count + added, total ^ change))
 
     def get(self, repository: RepoId) -> Position | None:
         return self._cells.below(_path(repository)).get(repository)
@@ -157,18 +165,16 @@ class HashTree:
         """Compare a peer's subtree with this tree.
         Return the prefixes to request next, and the differences found."""
         if theirs.hashes:
-            pairs = zip(DIGITS, theirs.hashes, strict=True)
-            return [
-                theirs.prefix + digit
-                for digit, hash_ in pairs
-                if hash_ != self.hash(theirs.prefix + digit)
-            ], []
+            children = [theirs.prefix + digit for digit in DIGITS]
+            pairs = zip(children, theirs.hashes, strict=True)
+            prefixes = [child for child, their_hash in pairs if their_hash != self.hash(child)]
+            return prefixes, []
+
         other = {leaf.repository: leaf.position for leaf in theirs.leaves}
         own = self._cells.below(theirs.prefix)
         names = sorted(own.keys() | other.keys())
-        return [], [
-            Difference(n, own.get(n), other.get(n)) for n in names if own.get(n) != other.get(n)
-        ]
+        differing = [name for name in names if own.get(name) != other.get(name)]
+        return [], [Difference(name, own.get(name), other.get(name)) for name in differing]
 
     def __repr__(self) -> str:
         return f"<HashTree {len(self)} repositories {self.hash()[-8:]}>"
@@ -182,10 +188,9 @@ def check_prefix(prefix: str) -> str:
 
 
 def _check(whole: Sum, parts: Sequence[Sum]) -> None:
-    if whole != (
-        sum(part.leaves for part in parts),
-        reduce(xor, (part.total for part in parts), 0),
-    ):
+    leaves = sum(part.leaves for part in parts)
+    total = reduce(xor, (part.total for part in parts), 0)
+    if whole != Sum(leaves, total):
         raise ValueError("damaged hash tree: the parts of a subtree do not add up")
 
 
@@ -194,6 +199,5 @@ def _path(repository: RepoId) -> str:
 
 
 def _hash(repository: RepoId, position: Position) -> int:
-    return int.from_bytes(
-        sha256(f"{repository} {position.version} {position.digest}".encode()).digest(), "big"
-    )
+    leaf = f"{repository} {position.version} {position.digest}"
+    return int.from_bytes(sha256(leaf.encode()).digest(), "big")

@@ -191,14 +191,16 @@ class Rejoin:
                 self._start_attempt(now)
             case Answered(sender, message) if sender in self._others:
                 self._on_answer(sender, message, now)
-            case Kept() if (
-                self.step is RejoinStep.KEEPING and event.incarnation == self.incarnation
-            ):
-                self._on_kept(event, now)
+            case Kept() if self.step is RejoinStep.KEEPING:
+                if event.incarnation == self.incarnation:
+                    self._on_kept(event, now)
             case Restored() if self.step is RejoinStep.LEARNING:
                 self._on_restored(event, now)
             case Cleared(problem) if self.step is RejoinStep.CLEARING:
-                self._again(problem, now) if problem else self._move(RejoinTrigger.CLEARED)
+                if problem:
+                    self._again(problem, now)
+                else:
+                    self._move(RejoinTrigger.CLEARED)
             case _:
                 pass
         self._on_time(now)
@@ -212,13 +214,14 @@ class Rejoin:
         """A description of what the current step is waiting for."""
         match self.step:
             case RejoinStep.ASKING | RejoinStep.ENROLLING:
-                open_ = [node for node in self._others if node not in self._answered]
+                silent = [node for node in self._others if node not in self._answered]
                 if self._sources is not None:
                     return f"{', '.join(sorted(self._sources)) or 'nobody'}, as an operator decided"
                 return (
                     f"{self._members.majority} other members, "
-                    f"{len(self._answered)} have answered; no answer from "
-                ) + (", ".join(open_) or "nobody")
+                    f"{len(self._answered)} have answered; "
+                    f"no answer from {', '.join(silent) or 'nobody'}"
+                )
             case RejoinStep.LISTING:
                 return f"the records of {', '.join(sorted(self._cursor))}"
             case RejoinStep.LEARNING:
@@ -253,11 +256,8 @@ class Rejoin:
                 self._on_page(sender, message, now)
             return
         self._highest = max(self._highest, message.newest)
-        if self.step is RejoinStep.ASKING or (
-            self.step is RejoinStep.ENROLLING
-            and message.granted
-            and message.newest == self.incarnation
-        ):
+        granted = message.granted and message.newest == self.incarnation
+        if self.step is RejoinStep.ASKING or (self.step is RejoinStep.ENROLLING and granted):
             self._answered.add(sender)
             self._go_on(now)
         elif self.step is RejoinStep.ENROLLING and message.newest > self.incarnation:
@@ -280,7 +280,8 @@ class Rejoin:
             return
         if self.step is RejoinStep.ASKING:
             self._move(RejoinTrigger.KNOWN)
-            self.incarnation = self._highest = self._highest + 1
+            self._highest += 1
+            self.incarnation = self._highest
             self._out.append(Keep(self.incarnation))
         else:
             self._move(RejoinTrigger.GRANTED)
@@ -335,26 +336,22 @@ class Rejoin:
         if stale:
             self._again(f"{', '.join(sorted(stale))} answered in an older incarnation", now)
             return
-        if self._sources is None and (behind := self._behind()):
-            self._again(
-                f"{', '.join(sorted(behind))} answered from an older epoch than "
-                "another member has seen",
-                now,
-            )
+        behind = self._behind() if self._sources is None else ()
+        if behind:
+            names = ", ".join(sorted(behind))
+            self._again(f"{names} answered from an older epoch than another member has seen", now)
             return
-        restores = (
-            []
-            if self._by_repository
-            else [self._gathered(repository) for repository in self._repositories()]
-        )
+
+        restores = []
+        if not self._by_repository:
+            restores = [self._gathered(repository) for repository in self._repositories()]
         missing = self._uncovered(restores)
         if missing:
             self._wanted = missing
-            self._again(
-                f"a majority of some repository's voters needs {', '.join(sorted(missing))} too",
-                now,
-            )
+            names = ", ".join(sorted(missing))
+            self._again(f"a majority of some repository's voters needs {names} too", now)
             return
+
         self._move(RejoinTrigger.LISTED)
         self._to_restore = restores
         self._restoring = {}
@@ -389,18 +386,13 @@ class Rejoin:
         if self._sources is not None:
             return frozenset()
         sources = set(self._held)
-        short = [
-            restore.voters
-            for restore in restores
-            if self.me in restore.voters.nodes
-            and len(sources.intersection(restore.voters.nodes)) < restore.voters.majority
-        ]
-        return frozenset(
-            node
-            for voters in short
-            for node in voters.nodes
-            if node in self._others and node not in sources
-        )
+        needed: set[NodeId] = set()
+        for restore in restores:
+            voters = restore.voters
+            answered = sources.intersection(voters.nodes)
+            if self.me in voters.nodes and len(answered) < voters.majority:
+                needed.update(voters.nodes)
+        return frozenset(needed.intersection(self._others) - sources)
 
     # ------------------------------------------------------------ 3, 4: restoring the repositories
 
@@ -421,7 +413,8 @@ class Rejoin:
             return
         if restored.problem:
             self._note(f"{restored.repository}: {restored.problem}")
-            tries = self._tries[restored.repository] = self._tries.get(restored.repository, 0) + 1
+            tries = self._tries.get(restored.repository, 0) + 1
+            self._tries[restored.repository] = tries
             if tries >= TRIES_MAX:
                 self._again(f"{restored.repository}: {restored.problem}", now)
                 return
@@ -449,9 +442,10 @@ class Rejoin:
         """Return the current step's requests for the members that have not answered."""
         if self.step is RejoinStep.LISTING:
             return [self._page_after(node) for node in self._cursor]
-        message = (
-            Enrol(0, "") if self.step is RejoinStep.ASKING else Enrol(self.incarnation, self._epoch)
-        )
+        if self.step is RejoinStep.ASKING:
+            message = Enrol(0, "")
+        else:
+            message = Enrol(self.incarnation, self._epoch)
         return [Ask(node, message) for node in self._others if node not in self._answered]
 
     def _restart_timers(self, now: float) -> None:
@@ -465,7 +459,8 @@ class Rejoin:
         self._ended = reason
         self._move(RejoinTrigger.AGAIN)
         longest_s = min(PAUSE_S * 2 ** min(self._attempts, 10), PAUSE_S_MAX)
-        self._until = now + longest_s * (0.5 + (self._spread + self._attempts * 0.618) % 1.0 / 2)
+        draw = (self._spread + self._attempts * 0.618) % 1.0
+        self._until = now + longest_s * (0.5 + draw / 2)
 
     def _wake(self, now: float) -> None:
         if self.step is RejoinStep.WAITING and self._attempts:
@@ -516,7 +511,6 @@ def superseded_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId
 
 
 def rolled_back_sources(pages: Mapping[NodeId, AcceptorPage]) -> frozenset[NodeId]:
-    """Return the sources with rolled-back disks, detected from the epochs reported by the other
-    sources."""
+    """Return the sources whose disks were rolled back, judging by the epochs that others saw."""
     answered = {node: page.epoch for node, page in pages.items() if page.epoch is not None}
     return outdated(answered, (each for page in pages.values() for each in page.seen))

@@ -46,17 +46,15 @@ def decide(
         for record in page.records
         if record.repository == repository
     }
-    found = (
-        combined(repository, held)
-        if held
-        else Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
-    )
+
+    if held:
+        found = combined(repository, held)
+    else:
+        found = Restore(repository, first_voters, NO_BALLOT, None, ORIGIN, ())
     voters = found.voters if found.committed.version else first_voters
-    found = replace(
-        found,
-        voters=voters,
-        holders=tuple(sorted(found.holders, key=lambda node: node not in voters.nodes)),
-    )
+    voters_first = sorted(found.holders, key=lambda node: node not in voters.nodes)
+    found = replace(found, voters=voters, holders=tuple(voters_first))
+
     missing = _missing(me, voters, pages)
     if missing:
         return found if accept_loss else Wait(missing)
@@ -64,11 +62,9 @@ def decide(
         return found if accept_loss else Wait("no answer from a node with its latest history")
     if _handover_in_doubt(found):
         return Wait("a handover is in doubt")
-    if (
-        me not in voters.nodes
-        and not accept_loss
-        and not _taken_over(voters, _sources(me, voters, pages), held)
-    ):
+    if me in voters.nodes or accept_loss:
+        return found
+    if not _taken_over(voters, _sources(me, voters, pages), held):
         return Wait("a majority of its new voters is behind")
     return found
 
@@ -89,12 +85,10 @@ def _missing(me: NodeId, voters: VoterSet, pages: Mapping[NodeId, AcceptorPage])
 
 
 def _overtaken(found: Restore) -> bool:
-    """Whether a source knows of a voter set (P11) or a version that is newer than the available
-    history."""
-    later_version = (
-        found.accepted is not None and found.accepted.base.version > found.committed.version
-    )
-    return later_version or found.promised.set_number > found.voters.number
+    """Whether a source knows of a voter set (P11) or a version beyond the available history."""
+    if found.accepted is not None and found.accepted.base.version > found.committed.version:
+        return True
+    return found.promised.set_number > found.voters.number
 
 
 def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, HeldRecord]) -> bool:
@@ -106,6 +100,6 @@ def _taken_over(voters: VoterSet, sources: set[NodeId], held: Mapping[NodeId, He
 
 def _handover_in_doubt(found: Restore) -> bool:
     change = found.accepted.change if found.accepted else None
-    return (
-        change is not None and change.kind is ChangeKind.HANDOVER and change.base == found.committed
-    )
+    if change is None:
+        return False
+    return change.kind is ChangeKind.HANDOVER and change.base == found.committed

@@ -46,32 +46,33 @@ class Snapshot:
         refs = value.refs.part(start, end)
         files = tuple(islice(value.files.values(), start, end))
         locks = tuple(islice(value.locks.values(), start, end))
-        listed = islice(
-            value.packs.values(), number * PACKS_PER_PAGE, (number + 1) * PACKS_PER_PAGE
-        )
-        more = _entries(value) > end or len(value.packs) > (number + 1) * PACKS_PER_PAGE
+        packs_start = number * PACKS_PER_PAGE
+        packs_end = packs_start + PACKS_PER_PAGE
+        listed = islice(value.packs.values(), packs_start, packs_end)
+        more = _entries(value) > end or len(value.packs) > packs_end
+
         outline = Outline(
-            self.entry,
-            value.voters,
-            value.exists,
-            value.name,
-            value.head,
-            value.deleted_at_version,
-            value.marked,
-            value.dropped,
-            value.labeled or UNSET,
-            value.chosen_format or UNSET,
+            entry=self.entry,
+            voters=value.voters,
+            exists=value.exists,
+            name=value.name,
+            head=value.head,
+            deleted_at_version=value.deleted_at_version,
+            marked=value.marked,
+            dropped=value.dropped,
+            labeled=value.labeled or UNSET,
+            chosen_format=value.chosen_format or UNSET,
         )
         rows = tuple((name, ref.oid, ref.peeled) for name, ref in refs)
         return SnapshotPage(
-            value.position.version,
-            None if number else outline,
-            rows,
-            tuple(listed),
-            more,
-            (),
-            files,
-            locks,
+            version=value.position.version,
+            outline=None if number else outline,
+            refs=rows,
+            pack_list=tuple(listed),
+            more=more,
+            packs=(),
+            files=files,
+            locks=locks,
         )
 
 
@@ -110,42 +111,38 @@ def proved(
         raise HistoryRefused(f"there is no proof that version {position.version} is committed")
     if certificate is not None:
         foreign = (certificate.repository, certificate.position) != (repository, position)
-        reason = (
-            "it belongs to another change"
-            if foreign
-            else flaw(change.voters_before(outline.voters), certificate)
-        )
+        reason: str | None
+        if foreign:
+            reason = "it belongs to another change"
+        else:
+            reason = flaw(change.voters_before(outline.voters), certificate)
         if reason:
             raise HistoryRefused(
                 f"the certificate of version {position.version} is invalid: {reason}"
             )
+
     try:
-        refs = table(
-            {
-                check_stored_ref(name): Ref(oid, peeled)
-                for page in pages
-                for name, oid, peeled in page.refs
-            }
-        )
+        rows = (row for page in pages for row in page.refs)
+        refs = table({check_stored_ref(name): Ref(oid, peeled) for name, oid, peeled in rows})
     except ValueError as error:
         raise HistoryRefused(f"a snapshot has a bad ref: {error}") from error
     packs = Table({each.pack.name: each for page in pages for each in page.pack_list})
     register = Register(
-        repository,
-        outline.voters,
-        position,
-        outline.exists,
-        outline.name,
-        outline.head,
-        refs,
-        outline.deleted_at_version,
-        packs,
-        outline.marked,
-        FileTable({each.file.sha256: each for page in pages for each in page.files}),
-        outline.dropped,
-        Table({lock.path: lock for page in pages for lock in page.locks}),
-        outline.labeled or 0,
-        outline.chosen_format or None,
+        repository=repository,
+        voters=outline.voters,
+        position=position,
+        exists=outline.exists,
+        name=outline.name,
+        head=outline.head,
+        refs=refs,
+        deleted_at_version=outline.deleted_at_version,
+        packs=packs,
+        marked=outline.marked,
+        files=FileTable({each.file.sha256: each for page in pages for each in page.files}),
+        dropped=outline.dropped,
+        locks=Table({lock.path: lock for page in pages for lock in page.locks}),
+        labeled=outline.labeled or 0,
+        chosen_format=outline.chosen_format or None,
     )
     if register.value != change.value:
         raise HistoryRefused(

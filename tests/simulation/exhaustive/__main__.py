@@ -112,7 +112,8 @@ def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found
     """Runs each bound in its own process.
     When a process starts, it is allotted a share of the remaining time."""
     until = time.monotonic() + options.seconds
-    left, lock = len(bounds), Lock()
+    left = len(bounds)
+    lock = Lock()
 
     def explore(bound: Bound) -> Found:
         nonlocal left
@@ -157,13 +158,12 @@ def _table(found: list[Found]) -> None:
     )
     _print("|---|---|---|---|---|---|---|---|---|")
     for one in found:
-        how = (
-            "BROKEN"
-            if one.broken
-            else "complete"
-            if one.complete
-            else f"incomplete: to depth {one.depth_complete}"
-        )
+        if one.broken:
+            how = "BROKEN"
+        elif one.complete:
+            how = "complete"
+        else:
+            how = f"incomplete: to depth {one.depth_complete}"
         _print(
             f"| {one.bound} | {how} | {one.states:,} | {one.transitions:,} | {one.depth} | "
             f"{one.at_rest:,} | {one.settlings:,} | {one.seconds:.0f} | {one.memory_mib} |"

@@ -123,8 +123,9 @@ _NAMES: dict[type, tuple[str, ...]] = {}
 
 def _is_shared(cls: type) -> bool:
     """Whether objects of this class never change."""
-    frozen = is_dataclass(cls) and bool(cls.__dataclass_params__.frozen)  # type: ignore[attr-defined]
-    _SHARED[cls] = shared = issubclass(cls, _PLAIN) or frozen
+    frozen = is_dataclass(cls) and cls.__dataclass_params__.frozen  # type: ignore[attr-defined]
+    shared = issubclass(cls, _PLAIN) or bool(frozen)
+    _SHARED[cls] = shared
     return shared
 
 

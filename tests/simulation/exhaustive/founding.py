@@ -297,9 +297,8 @@ class Explorer:
         key = _Folder(node.key, self.bound.writable)
         _, identity = _run(recall.recall(_config(at, self.bound.founders), journal, data, key, 0))
         _run(identity.save())
-        return _with_disk(node, record=journal.member_record, files=data.files)._replace(
-            key=key.files
-        )
+        node = _with_disk(node, record=journal.member_record, files=data.files)
+        return node._replace(key=key.files)
 
     def _grow(self, state):
         founder = state.nodes[0].disk
@@ -328,9 +327,8 @@ class Explorer:
             journal, [(each, each.record) for each in (data, key)[: 1 + self.bound.writable]]
         )
         same = _run(identity.compare("a peer", founders, 0.0))
-        return same, _with_disk(node, record=journal.member_record, files=data.files)._replace(
-            key=key.files
-        )
+        node = _with_disk(node, record=journal.member_record, files=data.files)
+        return same, node._replace(key=key.files)
 
     def _receive(self, state, at, peer):
         theirs = state.nodes[peer].disk
@@ -342,11 +340,10 @@ class Explorer:
             self.steps["conflict"] += 1
             return state
         disk = node.disk
-        if (
-            disk.record.state is MEMBER
-            and theirs.seen[at]
-            and (reason := disk.epoch.behind(theirs.seen[at]))
-        ):
+        reason = None
+        if disk.record.state is MEMBER and theirs.seen[at]:
+            reason = disk.epoch.behind(theirs.seen[at])
+        if reason:
             if not disk.outdated:
                 raise Broken(f"an intact directory is fenced: {reason}")
             self.steps["fence"] += 1

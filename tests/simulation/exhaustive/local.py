@@ -453,9 +453,10 @@ class Step:
         if not isinstance(message, Claim | Prepare | Abort | Commit):
             self._feed(Received(sender, message, known))
             return
-        checkable = isinstance(message, Commit) and message.voters == local.register.voters.digest
-        if checkable and (flaw := message.certificate.flaw(local.register.voters, genuine)):
-            raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
+        if isinstance(message, Commit) and message.voters == local.register.voters.digest:
+            flaw = message.certificate.flaw(local.register.voters, genuine)
+            if flaw:
+                raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
         self._senders_of_sessions()
         number = len(self.senders) + 1
         self.senders[number] = sender
@@ -890,13 +891,9 @@ class Step:
         flaw = certificate.flaw(local.register.voters, genuine)
         if flaw:
             raise Broken(f"{local.me} makes an invalid certificate: {flaw}")
-        self.facts.append(
-            actions.Decided(
-                position,
-                effect.quorum,
-                handover.new if (handover := effect.change.handover) else None,
-            )
-        )
+        handover = effect.change.handover
+        new_voters = handover.new if handover else None
+        self.facts.append(actions.Decided(position, effect.quorum, new_voters))
         return Decided(effect.change, certificate)
 
     def _signed(self, kind: StatementKind, effect: Decide) -> SignedVote:

@@ -129,18 +129,17 @@ class Search:
                 level = following
         found.complete = not (level or found.broken or out_of_time)
         found.depth += bool(out_of_time)
-        found.states, found.seconds = len(parent), clock() - began
+        found.states = len(parent)
+        found.seconds = clock() - began
         found.cpu_seconds = time.process_time() - cpu_began
         found.surprises = space.pruner.surprises
         reached = {space.unpacked(state)[-1] for state in parent}
         found.decided_most = max(len(space.aux[aux][0].decided) for aux in reached)
         found.settlings = self._settling.runs
         found.rounds_most = self._settling.rounds_most
-        found.parts, found.steps, found.beyond = (
-            len(space.parts.locals),
-            space.parts.steps,
-            space.beyond,
-        )
+        found.parts = len(space.parts.locals)
+        found.steps = space.parts.steps
+        found.beyond = space.beyond
         found.memory_mib = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss // 1024
         if found.broken:
             found.trace = list(format_trace(Space(self.space.bound), found.path))

@@ -85,9 +85,10 @@ class _Run:
         space = self._space
         for n in self._live:
             number = self._row[n]
-            if not space.parts.up[number] and (
-                broken := self._apply(n, space.parts.beyond(number, actions.Start()))
-            ):
+            if space.parts.up[number]:
+                continue
+            broken = self._apply(n, space.parts.beyond(number, actions.Start()))
+            if broken:
                 return broken
         passed: list[tuple[object, ...]] = []
         for turn in range(ROUNDS_MAX):

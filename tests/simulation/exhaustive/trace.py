@@ -43,10 +43,10 @@ def _ending(space: Space, state: bytes) -> Iterator[str]:
         f"     on its way: {one.sender} → {one.to}: {_tagged(one.message)}" for one in flying
     )
     broken = space.invariant(row, aux)
+    if not broken and space.at_rest(row):
+        broken = Settling(space).problem(row, aux)
     if broken:
         yield f"     BROKEN: {broken}"
-    elif space.at_rest(row) and (problem := Settling(space).problem(row, aux)):
-        yield f"     BROKEN: {problem}"
 
 
 def _line(space: Space, state: bytes, move: Move) -> str:

@@ -7,7 +7,6 @@ run first. Some mutations patch the test cluster instead of the core. Their rule
 code that ``tests/simulation/scenarios`` only simulates: the journal, ``node/replica/host.py``,
 ``node/replica/reads.py``, ``node/membership/membership.py`` or ``node/membership/restore.py``.
 """
-# ruff: noqa: E501 - the text of a method is not wrapped
 
 from node.protocol.consensus.acceptor import AcceptOp, AcceptorRecord, CommitOp, RejoinOp
 from node.protocol.consensus.batch import Pending
@@ -126,19 +125,8 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_check_prepare",
-                (
-                    (
-                        "session.move(VoterTrigger.ACCEPT)\n        "
-                        "self._out.append(Write(AcceptOp(message.repository, ballot, base, "
-                        "change)))"
-                    ),
-                    (
-                        "self._vote(session, VoteKind.YES)\n        "
-                        "self._out.append(Write(AcceptOp(message.repository, ballot, base, "
-                        "change)))"
-                    ),
-                ),
+                "_accept",
+                ("session.move(VoterTrigger.ACCEPT)", "self._vote(session, VoteKind.YES)"),
             ),
         ),
     ),
@@ -211,7 +199,7 @@ DISK = (
         (
             rewritten(
                 Voter,
-                "_check_prepare",
+                "_check_change",
                 (
                     (
                         "(change.packs or change.files) and change.position.digest not "
@@ -493,13 +481,18 @@ COORDINATOR = (
                 Coordinator,
                 "_claim",
                 (
-                    "self._seen_round = max(self._seen_round, self.record.promised.round) + 1",
+                    "next_round = max(",
                     (
                         "promised = self.record.promised\n"
-                        "    mine = promised.node == self.me and self._ballot == promised and "
-                        "promised.round\n"
-                        "    self._seen_round = promised.round if mine else max(self._seen_round, "
-                        "promised.round) + 1"
+                        "    mine = promised.node == self.me and self._ballot == promised\n"
+                        "    next_round = max("
+                    ),
+                ),
+                (
+                    "self._seen_round = next_round",
+                    (
+                        "self._seen_round = promised.round if mine and promised.round "
+                        "else next_round"
                     ),
                 ),
             ),
@@ -633,10 +626,7 @@ COORDINATOR = (
             rewritten(
                 Coordinator,
                 "_give_up",
-                (
-                    "self._issue(ProposalKind.NONE,",
-                    "self._earlier = proposal\n    self._issue(ProposalKind.NONE,",
-                ),
+                ("self._issue_none(", "self._earlier = proposal\n    self._issue_none("),
             ),
             rewritten(
                 Coordinator,
@@ -672,11 +662,8 @@ COORDINATOR = (
                 Coordinator,
                 "_on_vote",
                 (
-                    "proposal is None or vote.ballot != proposal.ballot or vote.none",
-                    (
-                        "proposal is None or not "
-                        "vote.ballot.owned_by_same(proposal.ballot) or vote.none"
-                    ),
+                    "vote.ballot != proposal.ballot",
+                    "not vote.ballot.owned_by_same(proposal.ballot)",
                 ),
             ),
         ),
@@ -733,15 +720,8 @@ COORDINATOR = (
                 Coordinator,
                 "_give_up",
                 (
-                    (
-                        "self._issue(ProposalKind.NONE, proposal.base, None, "
-                        "now + self._timing.prepare_s, now)"
-                    ),
-                    (
-                        "self._out += self._clients.on_aborted(now)\n"
-                        "    self._issue(ProposalKind.NONE, proposal.base, None, "
-                        "now + self._timing.prepare_s, now)"
-                    ),
+                    "self._issue_none(",
+                    "self._out += self._clients.on_aborted(now)\n    self._issue_none(",
                 ),
             ),
         ),
@@ -931,8 +911,8 @@ READS = (
                 Reader,
                 "query",
                 (
-                    "node, sim = self._node, self._node.sim\n",
-                    "node, sim = self._node, self._node.sim\n"
+                    "sim = self._node.sim\n",
+                    "sim = self._node.sim\n"
                     "    known = getattr(self, '_last', None)\n"
                     "    if known is not None and sim.now < known[0] + 2.0:\n"
                     "        then(known[1])\n"
@@ -1018,9 +998,7 @@ REJOINING = (
         "R4",
         "a node that a peer says is older than what it has seen of it rejoins",
         (
-            rewritten(
-                Membership, "_met", ("(reason := disk.epoch.behind(seen))", "(reason := '')")
-            ),
+            rewritten(Membership, "_met", ("disk.epoch.behind(seen)", "''")),
             rewritten(Membership, "_consider", ("elif disk.set_back:", "elif False:")),
         ),
         profile="amnesia",
@@ -1058,7 +1036,7 @@ REJOINING = (
         "R4",
         "every envelope has the table of incarnations that its sender has granted",
         (
-            rewritten(Node, "_seal", ("self.disk.incarnations)", "())")),
+            rewritten(Node, "_seal", ("self.disk.incarnations", "()")),
             replaced(Membership, "counts", _only_remember),
         ),
         profile="amnesia",
@@ -1240,7 +1218,13 @@ LIVENESS = (
             rewritten(
                 Coordinator,
                 "_wake",
-                ("else self._proposal.resend_at)", "else now + 5.0)"),
+                (
+                    "append(self._proposal.resend_at)",
+                    (
+                        "append(self._proposal.resend_at\n"
+                        "    if self._proposal.kind is ProposalKind.NEW else now + 5.0)"
+                    ),
+                ),
             ),
         ),
         scenario="found and lost",

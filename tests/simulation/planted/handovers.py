@@ -19,10 +19,7 @@ from tests.simulation.scenarios.membership import Membership
 from tests.simulation.scenarios.mover import Mover
 from tests.simulation.scenarios.simulator import Simulator
 
-_WHOLE = (
-    "not all(self._answers(voter) and voter.disk.is_whole(register.position.version) for "
-    "voter in voters)"
-)
+_WHOLE = "not all(self._answers(voter) and voter.disk.is_whole(version) for voter in voters)"
 
 HANDOVERS = (
     Mutation(
@@ -42,7 +39,7 @@ HANDOVERS = (
         "moved_ignored",
         "P1",
         "a coordinator that is answered moved catches up",
-        (rewritten(Coordinator, "_on_refused", ("(moved := refused.moved)", "(moved := None)")),),
+        (rewritten(Coordinator, "_on_refused", ("moved = refused.moved", "moved = None")),),
         scenario="missed handover",
     ),
     Mutation(
@@ -100,10 +97,7 @@ HANDOVERS = (
             rewritten(
                 Disk,
                 "depart",
-                (
-                    "max(moved, self.departure or moved, key=lambda each: each.committed.version)",
-                    "None",
-                ),
+                ("max(moved, earlier, key=lambda each: each.committed.version)", "None"),
             ),
             replaced(Invariants, "woken", lambda *_: None),
         ),

@@ -22,7 +22,7 @@ PACKS = (
         (
             rewritten(
                 Register,
-                "_after",
+                "_after_push",
                 ("in request.packs:", "in request.packs if request.replaces else ():"),
             ),
         ),
@@ -32,7 +32,7 @@ PACKS = (
         "replaced_pack_stays_listed",
         "K1",
         "a change of packs takes the replaced ones off the list",
-        (rewritten(Register, "_after", ("packs[name] = None", "pass")),),
+        (rewritten(Register, "_after_push", ("packs[name] = None", "pass")),),
         profile="packs",
     ),
     Mutation(
@@ -101,7 +101,7 @@ PACKS = (
         (
             rewritten(
                 Voter,
-                "_check_prepare",
+                "_check_change",
                 ("change.value != self.register.value_after(change)", "False"),
             ),
         ),
@@ -187,7 +187,7 @@ PACKS = (
         "snapshot_with_any_certificate",
         "K9",
         "the certificate of a snapshot is that of its last change",
-        (rewritten(snapshot, "proved", ('"it belongs to another change" if foreign else ', "")),),
+        (rewritten(snapshot, "proved", ("if foreign:", "if False:")),),
         profile="packs",
     ),
     Mutation(
@@ -230,7 +230,7 @@ PACKS = (
         "files_not_checked",
         "L1",
         "a yes says that the large files are here",
-        (rewritten(Voter, "_check_prepare", ("(change.packs or change.files)", "change.packs")),),
+        (rewritten(Voter, "_check_change", ("(change.packs or change.files)", "change.packs")),),
         profile="files",
     ),
     Mutation(

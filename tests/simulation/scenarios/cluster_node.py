@@ -185,8 +185,11 @@ class Node:
         self.deleted_at_version = 0
         """The version at which the fetched history deletes the repository.
         The packs of earlier versions are not needed."""
-        self.learner, self.reader = Learner(self), Reader(self)
-        self.backfill, self.mover, self.bounded = Backfill(self), Mover(self), BoundedReader(self)
+        self.learner = Learner(self)
+        self.reader = Reader(self)
+        self.backfill = Backfill(self)
+        self.mover = Mover(self)
+        self.bounded = BoundedReader(self)
         self.delegation = Delegation(self)
         self.backfill.wake()
         self.feed(Tick())
@@ -374,12 +377,10 @@ class Node:
 
     def request(self, sender: NodeId, message: TransportRequest) -> None:
         voters = self.register.voters
-        proof = (
-            message.certificate
-            if isinstance(message, Commit) and message.voters == voters.digest
-            else None
-        )
-        if proof and (flaw := self.sim.flaw(proof, voters)):
+        flaw = None
+        if isinstance(message, Commit) and message.voters == voters.digest:
+            flaw = self.sim.flaw(message.certificate, voters)
+        if flaw:
             if not self.sim.forgers:
                 raise Broken(f"a commit of {sender} carries an invalid certificate: {flaw}")
             return
@@ -632,7 +633,9 @@ class Node:
             if op is not None:
                 verdict, record = self._log(op, certificate)
             if fault is Fault.FAILED:
-                disk.failed, verdict, record = True, WriteVerdict.REFUSED, self.voter.record
+                disk.failed = True
+                verdict = WriteVerdict.REFUSED
+                record = self.voter.record
             elif len(disk.tail) > logged:
                 pending = disk.tail[-1]
         # When a pause ends, the results of earlier writes are delivered first.
@@ -688,9 +691,8 @@ class Node:
         if isinstance(op, AcceptOp) and op.change is not None:
             packs = op.change.packs
             self.sim.invariants.named(op.change)
-            if (packs and not self.disk.holds(packs)) or not self.disk.files.issuperset(
-                op.change.files
-            ):
+            lacks_packs = packs and not self.disk.holds(packs)
+            if lacks_packs or not self.disk.files.issuperset(op.change.files):
                 raise Broken(f"{self.name} accepts {names(op.change)} without its objects")
             return Pending(
                 record, register, stage=(op.change.position.digest, packs) if packs else None
@@ -775,10 +777,8 @@ class Node:
         The previous ref update is now durable (V6)."""
         if register.position.version <= self.applied.position.version:
             return
-        self.disk.marked, self.disk.applied = (
-            self.disk.applied,
-            min(register.position.version, len(self.disk.history)),
-        )
+        self.disk.marked = self.disk.applied
+        self.disk.applied = min(register.position.version, len(self.disk.history))
         self.applied = register
         self.reader.applied()
 
@@ -897,8 +897,8 @@ class Node:
             and reply.accepted.change is not None
         ):
             return replace(reply, staged=self.disk.holds(reply.accepted.change.packs))
-        if isinstance(reply, Refused) and (moved := self.departure):
-            return replace(reply, moved=moved)
+        if isinstance(reply, Refused) and self.departure:
+            return replace(reply, moved=self.departure)
         return reply
 
     def reaches(self, other: "Node") -> bool:

@@ -66,8 +66,11 @@ def describe(message: TransportRequest | TransportReply | Delegate | Returned) -
             )
         case Promise():
             held = message.accepted
-            what = (names(held.change) if held.change else "no change") if held else "nothing"
-            where = f" on version {held.base.version} at {held.ballot}" if held else ""
+            what = "nothing"
+            where = ""
+            if held:
+                what = names(held.change) if held.change else "no change"
+                where = f" on version {held.base.version} at {held.ballot}"
             staged = ", objects here" if message.staged else ""
             return (
                 f"promise {message.ballot}; committed version {message.committed.version}; "

@@ -107,13 +107,10 @@ class Disk:
         return self.departure.voters.number if self.departure else 0
 
     def depart(self, moved: Moved, first_voters: VoterSet) -> None:
-        self.departure = max(
-            moved, self.departure or moved, key=lambda each: each.committed.version
-        )
-        self.register, self.record = (
-            Register(self.register.repository, first_voters),
-            AcceptorRecord(),
-        )
+        earlier = self.departure or moved
+        self.departure = max(moved, earlier, key=lambda each: each.committed.version)
+        self.register = Register(self.register.repository, first_voters)
+        self.record = AcceptorRecord()
         self.history = []
         self.stage = {}
         self.objects = set()
@@ -178,7 +175,8 @@ class Disk:
         return settled
 
     def _apply(self, done: Pending) -> None:
-        self.record, self.register = done.record, done.register
+        self.record = done.record
+        self.register = done.register
         epoch = self.epoch
         self.epoch = JournalEpoch(
             epoch.incarnation,

@@ -269,7 +269,8 @@ class Invariants:
             )
 
     def in_service(self, node: NodeId, register: Register) -> None:
-        if register.value != self.reference.values[version := register.position.version]:
+        version = register.position.version
+        if register.value != self.reference.values[version]:
             raise Broken(f"{node} has another value at version {version} than all history leads to")
 
     def committed(self, change: Change) -> None:

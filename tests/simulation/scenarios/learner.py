@@ -63,11 +63,8 @@ class Learner:
             self._known_committed = set()
             return
         names = dict.fromkeys((*self._holders, *node.register.voters.nodes, *node.sim.nodes))
-        peers = [
-            peer
-            for name in names
-            if name != node.name and node.reaches(peer := node.sim.nodes[name])
-        ]
+        others = (node.sim.nodes[name] for name in names if name != node.name)
+        peers = [peer for peer in others if node.reaches(peer)]
         for peer in peers:
             if peer.disk.register.position.version > here.version and self._of(peer):
                 return
@@ -102,9 +99,10 @@ class Learner:
         Other work continues while its packs are downloaded."""
         node = self._node
         for number, peer in enumerate(peers, 1):
-            if node.reaches(peer) and (
-                snapshot := snapshot_of(peer, node.register.position, self._known_committed)
-            ):
+            if not node.reaches(peer):
+                continue
+            snapshot = snapshot_of(peer, node.register.position, self._known_committed)
+            if snapshot:
                 self.skipping = True
                 delay_s = node.sim.conditions.download_delay(node.name)
                 node.after(

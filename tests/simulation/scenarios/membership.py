@@ -144,11 +144,10 @@ class Membership:
         self._heard[peer] = (epoch.journal, record)
         if has_been_member(epoch, record):
             self.counts(peer, epoch)
-        if (
-            seen is not None
-            and disk.member_record.state is MemberState.MEMBER
-            and (reason := disk.epoch.behind(seen))
-        ):
+        reason = None
+        if seen is not None and disk.member_record.state is MemberState.MEMBER:
+            reason = disk.epoch.behind(seen)
+        if reason:
             self.lose(f"{peer} has seen more of it: {reason}")
         elif (
             disk.set_back
@@ -463,9 +462,8 @@ class Membership:
         snapshot = snapshot_of(peer, here, {wanted.committed})
         if snapshot is None or node.get(snapshot.register.needs(here.version), ()):
             return
-        record, verdict = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register).on(
-            disk.record
-        )
+        op = SnapshotOp(REPOSITORY, snapshot.entry.change, snapshot.register)
+        record, verdict = op.on(disk.record)
         if verdict is not WriteVerdict.DONE:
             raise Broken(
                 f"{node.name} takes a snapshot of {snapshot.register.position} and its record "
@@ -493,12 +491,10 @@ class Membership:
             if not any(self.in_reach(peer) and peer.disk.holds(change.packs) for peer in peers):
                 return "nobody in reach has the objects"
             disk.keep(change.position.digest, change.packs)
-        if (
-            change is not None
-            and change.base == disk.register.position
-            and (problem := node.get_files(change))
-        ):
-            return problem
+        if change is not None and change.base == disk.register.position:
+            problem = node.get_files(change)
+            if problem:
+                return problem
         record, verdict = RejoinOp(REPOSITORY, wanted.promised, accepted).on(disk.record)
         if verdict is WriteVerdict.DIVERGENT:
             raise Broken(f"{node.name} rejoins, and one ballot or one version has two values")

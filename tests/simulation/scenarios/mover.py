@@ -71,10 +71,8 @@ class Mover:
         ):
             return
         voters = (sim.nodes[name] for name in register.voters.nodes)
-        if not all(
-            self._answers(voter) and voter.disk.is_whole(register.position.version)
-            for voter in voters
-        ):
+        version = register.position.version
+        if not all(self._answers(voter) and voter.disk.is_whole(version) for voter in voters):
             return
         node.crash()
         node.disk.depart(Moved(register.position, register.voters), sim.voters)

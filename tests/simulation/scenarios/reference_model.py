@@ -52,19 +52,20 @@ class ReferenceModel:
         position = change.position
         before = self.objects(self._packs)
         if change.kind is ChangeKind.CREATE:
-            self._name, self._head = change.name, change.requests[0].head or DEFAULT_HEAD
+            self._name = change.name
+            self._head = change.requests[0].head or DEFAULT_HEAD
         elif change.kind is ChangeKind.DELETE:
-            self._refs, self._packs, self.deleted_at_version = {}, {}, position.version
+            self._refs = {}
+            self._packs = {}
+            self.deleted_at_version = position.version
             self._marked = 0
             self._had = set()
             self._files = {}
             self._dropped = 0
             self._locks = {}
         elif change.kind is ChangeKind.MARK:
-            self._marked, self._stays[position.version] = (
-                position.version,
-                self.reached(self._refs) & before,
-            )
+            self._stays[position.version] = self.reached(self._refs) & before
+            self._marked = position.version
         elif handover := change.requests[0].handover:
             wrong = self._hand_over(handover.new)
             if wrong:

@@ -14,8 +14,9 @@ from tests.support.crowd import Crowd
 def test_every_push_is_accepted_within_a_few_turns(nodes: int, clients: int, hop_s: float) -> None:
     crowd = Crowd(nodes, clients, hop_s).run()
     assert crowd.refused == 0
+    turns_s = 10 * nodes * hop_s
     # On a fast network, the pauses of C7 make the longest waits.
-    turns_s, pauses_s = 10 * nodes * hop_s, 6 * Timing().backoff_s
+    pauses_s = 6 * Timing().backoff_s
     assert crowd.waits_s[len(crowd.waits_s) // 2] < turns_s / 2, "a turn takes five or six hops"
     assert crowd.waits_s[len(crowd.waits_s) * 95 // 100] < max(1.25 * turns_s, pauses_s)
     assert crowd.uneven.sent["Abort"] < len(crowd.waits_s) / 50

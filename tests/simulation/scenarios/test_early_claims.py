@@ -16,8 +16,10 @@ HOP_S = 0.04
 PACKING_S = 2.5 * HOP_S
 """The time between a request for refs and the push: the read's round trip, and the client's own
 work."""
-OWNED, CLAIMED = 1, 2
-"""How many round trips a push takes after its arrival."""
+OWNED = 1
+"""How many round trips a push takes after its arrival, if the node owns the round."""
+CLAIMED = 2
+"""How many it takes if the node must claim a round first."""
 
 
 class Even(Uneven):

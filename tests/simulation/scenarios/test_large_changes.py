@@ -28,13 +28,11 @@ class Slow(ScriptedConditions):
         self, sim: Simulator, sender: NodeId, to: NodeId, envelope: Envelope
     ) -> list[float]:
         (message,) = envelope.messages
-        carrier = (
-            message.accepted
-            if isinstance(message, Promise)
-            else message
-            if isinstance(message, Prepare)
-            else None
-        )
+        carrier = None
+        if isinstance(message, Promise):
+            carrier = message.accepted
+        elif isinstance(message, Prepare):
+            carrier = message
         if (
             isinstance(message, self.kinds)
             and carrier
