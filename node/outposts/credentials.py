@@ -66,6 +66,7 @@ class Credentials:
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
         state = self._access.state
+        holder: str
         if "/" in recorded:
             # The tokens of other repositories are ignored.
             holder = state.lists.subject(self._home)

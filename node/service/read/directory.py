@@ -218,6 +218,7 @@ class Directory:
         if question is None:
             return
         with suppress(TransportError):
+            page: object
             if feed.node == self._config.me:
                 page = await self.latest_page(question)
             else:
