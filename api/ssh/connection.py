@@ -168,8 +168,8 @@ class SshConnection:
                     if len(self._running) >= 2 * ipc.COMMANDS_MAX:
                         channel.exit(
                             1,
-                            "ERROR: this connection has too many commands (at most "
-                            f"{2 * ipc.COMMANDS_MAX})",
+                            "ERROR: this connection has too many commands "
+                            f"(at most {2 * ipc.COMMANDS_MAX})",
                         )
                         channel.close()
                         continue

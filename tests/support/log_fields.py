@@ -10,13 +10,13 @@ import re
 from collections.abc import Iterator
 from pathlib import Path
 
-NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation \
-members ms pause_s refs
-repositories requests seconds status times together together_max tries unsynced version"""
+NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation
+members ms pause_s refs repositories requests seconds sent_bytes status times together together_max
+tries unsynced version"""
 
 TYPES = (
     dict.fromkeys(NUMBERS.split(), "number")
-    | dict.fromkeys(("rejoins", "set_aside", "up"), "truth")
+    | dict.fromkeys(("limited", "rejoins", "set_aside", "up"), "truth")
     | {"swept": "object"}
 )
 

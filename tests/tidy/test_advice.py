@@ -45,6 +45,8 @@ COMMAND = re.compile(
     r"""gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)"""
 )
 DOCSTRING = re.compile(r'""".*?"""', re.DOTALL)
+CONTINUATION = re.compile(r'(?<= )"\n +f?"')
+"""The place where a string continues on the next line."""
 STRING = re.compile(r'"([^"\n]*)"')
 PROSE = [
     "does",
@@ -92,7 +94,10 @@ def messages():
     paths = (path for folder in ("node", "api") for path in (ROOT / folder).rglob("*.py"))
     sources = ((str(path.relative_to(ROOT)), DOCSTRING.sub("", path.read_text())) for path in paths)
     return [
-        (file, text) for file, source in sources for text in STRING.findall(source) if " " in text
+        (file, text)
+        for file, source in sources
+        for text in STRING.findall(CONTINUATION.sub("", source))
+        if " " in text
     ]
 
 

@@ -254,8 +254,9 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
     assert await branches(site) == {"main", "one", "two", "three"}
 
     monkeypatch.setattr(site.cluster[third].service.routing, "pin", replaced)
-    for answer in (await push(site, push_body("four")), await call(site, "GET", f"/repos/{WEB}")):
-        assert answer.status == 503, "silence is not absence"
+    refused = await push(site, push_body("four"))
+    assert b"\x03no node" in refused.body
+    assert (await call(site, "GET", f"/repos/{WEB}")).status == 503, "silence is not absence"
 
 
 def cut_off(site, node):

@@ -64,7 +64,8 @@ def test_every_field_of_a_register_and_a_listing_is_accounted_for():
             ("acme", {"kind": "group"}, Group),
         )
         for field in struct.__struct_fields__
-        if field != "parts"  # it only says where long lists are stored
+        # These are no settings: they say where long lists are stored, and that a restore runs.
+        if field not in ("parts", "unfinished")
     ],
 )
 def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, kind, field):

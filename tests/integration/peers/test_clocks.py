@@ -47,7 +47,7 @@ async def deleted_branch(cluster):
 
 
 async def sweep(cluster, node=C):
-    return await cluster[node].service.writes.mark(NAME, by=Credential(), now=False)
+    return await cluster[node].service.writes.mark(NAME, by=Credential(), now=False, orphans=True)
 
 
 @pytest.mark.parametrize(

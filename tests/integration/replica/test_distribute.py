@@ -25,6 +25,7 @@ class FakePeers(SimpleNamespace):
             silent=silent,
             conditions={},
             explain=str,
+            describe_unreachable=str,
             declined=lambda _: None,
         )
 

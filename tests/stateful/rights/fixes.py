@@ -70,7 +70,7 @@ _FIXES = (
         "result",
         "hand_over_a_rule",
         "A result lists what the hand-over has changed.",
-        rewritten(Departures, "settle", (", changes=changes)", ")")),
+        rewritten(Departures, "settle", (", changes=changes", "")),
     ),
     _fix(
         "transfer-result",
@@ -116,7 +116,7 @@ _FIXES = (
         rewritten(
             users,
             "add",
-            ("token, failure = ", "admin and set_admin(url, account, True)\n    token, failure = "),
+            ("token = tokens.", "admin and set_admin(url, account, True)\n    token = tokens."),
         ),
     ),
     _fix(

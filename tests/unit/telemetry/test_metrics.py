@@ -24,7 +24,7 @@ def found(folder: str, pattern: str) -> set[str]:
 
 def test_all_label_values_are_declared_in_advance() -> None:
     assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
-    spawned = found("node/storage/git", r'(?:arguments = |git\.spawn\()\["([a-z][a-z-]+)"')
+    spawned = found("node/storage/git", r'(?:arguments = |git\.spawn\(\s*)\[\s*"([a-z][a-z-]+)"')
     assert set(GIT_COMMANDS) == spawned | {"pre-receive"}
     assert set(TIMED_ROUTES) == TIMED
     assert METRICS["requests_total"].labels["told"] == get_args(RequestResult)

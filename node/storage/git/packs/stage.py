@@ -112,8 +112,8 @@ class SmallPacks:
             held = Held(inline, self._now())
             if not self._make_room(held.size):
                 raise Busy(
-                    "too many small packs are waiting to be committed (at most "
-                    f"{self._bytes_max} bytes)"
+                    "too many small packs are waiting to be committed "
+                    f"(at most {self._bytes_max} bytes)"
                 )
             self._held[inline.sha256] = held
             self._bytes += held.size

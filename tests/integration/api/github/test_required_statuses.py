@@ -87,15 +87,11 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             ("origin/release/9", second),
             ("origin", second),
         ):
-            assert (
-                LACKS
-                in (
-                    await bob("POST", "git/refs", {"ref": f"refs/tags/{name}", "sha": commit}, 422)
-                ).json["message"]
-            )
-        assert (
-            LACKS in (await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)).body.decode()
-        )
+            tag = {"ref": f"refs/tags/{name}", "sha": commit}
+            refused = await bob("POST", "git/refs", tag, 422)
+            assert "would hide refs/heads/" in refused.json["message"]
+        refused = await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)
+        assert "would hide refs/heads/main" in refused.body.decode()
         assert (
             "default branch first"
             in (await ada("DELETE", "git/refs/heads/main", None, 422)).json["message"]
