@@ -131,10 +131,12 @@ def test_every_metric_reflects_the_activity_of_the_test(cluster: Cluster, tmp_pa
         cluster.pause(3)
         wait(lambda: not cluster.get(1, "/readyz?role=write").ok, 60, "node-1 misses its peers")
         works[0].commit()
+        # Without a quorum, only a client other than git that accepts local refs sends its write.
+        local = ("-c", "http.extraHeader=X-Gitquorum-Consistency: local")
+        url = cluster.url(1, names[0])
         for _ in range(2):
-            # Git itself would be refused before it had sent a write.
             refused = works[0].git(
-                "push", cluster.url(1, names[0]), "main", ok=False, GIT_USER_AGENT="another/1"
+                *local, "push", url, "main", ok=False, GIT_USER_AGENT="another/1"
             )
             assert "quorum not" in refused.err
         cluster.resume(2)
