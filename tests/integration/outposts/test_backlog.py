@@ -25,11 +25,11 @@ async def test_a_backlog_is_transferred_in_pieces_and_resumes_after_an_interrupt
     stored = []
     heads = set()
 
-    async def interrupted(carrier, *arguments):
-        outcome = await run(carrier, *arguments)
-        # Only the transfer of a piece has a seventh argument: the commit to store.
-        if len(arguments) == 7:
-            stored.append(arguments[6])
+    async def interrupted(carrier, *arguments, **options):
+        outcome = await run(carrier, *arguments, **options)
+        # Only the transfer of a piece names a commit to store.
+        if options.get("stores"):
+            stored.append(options["stores"])
             heads.add(w.refs()[MAIN])
             if len(stored) == 1:
                 raise ReadUnavailable("interrupted")
