@@ -336,7 +336,8 @@ def _check_right(req: ApiRequest, *releases: Release) -> None:
         return
     refused = protect.refused(access.state, req.who, register.repository, register.head, creations)
     for ref, reason in refused[0].items():
-        raise problem("forbidden", f"The tag {ref.removeprefix('refs/tags/')} is {reason}.")
+        tag = ref.removeprefix("refs/tags/")
+        raise problem("forbidden", f"The tag {tag} is refused ({reason}).")
 
 
 async def _write(

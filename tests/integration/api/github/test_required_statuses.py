@@ -90,7 +90,7 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             tag = {"ref": f"refs/tags/{name}", "sha": commit}
             refused = await bob("POST", "git/refs", tag, 422)
             assert "would hide refs/heads/" in refused.json["message"]
-        refused = await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 422)
+        refused = await bob("POST", "releases", {"tag_name": "origin/HEAD"}, 403)
         assert "would hide refs/heads/main" in refused.body.decode()
         assert (
             "default branch first"
