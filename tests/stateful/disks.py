@@ -161,7 +161,7 @@ class _JournalWriter:
         self._woken = True
         self._loop.call_soon(self._write)
 
-    def get(self, *_):
+    def get(self, block=True, timeout=None):
         woken = self._woken
         self._woken = False
         if not woken:

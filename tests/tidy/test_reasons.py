@@ -30,7 +30,7 @@ ADAPTERS = {
     "the format of a file, a Git commit or a line of output": (
         "node/access/ssh_keys.py node/command/local/replace.py "
         "node/storage/journal/startup/recovery.py node/service/metadata/trees.py "
-        "node/importing/repository.py node/client/trust.py"
+        "node/client/trust.py"
     ),
 }
 MESSAGE = re.compile(r"(\w+_)?(reason|detail|problem|said|stderr|errors|complaint|verdict)")
