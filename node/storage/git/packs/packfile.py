@@ -405,12 +405,9 @@ class Pack:
     def kind(self, oid: Oid) -> EntryKind | None:
         """Returns the object's type, reading only headers.
         Returns ``None`` if the object is not in this pack."""
-        at = self.offset(oid)
-        while at is not None:
-            entry = self._entry(at)
+        for entry in self._chain(self.offset(oid)):
             if entry.base is None:
                 return entry.kind
-            at = self._source(entry.base)
         return None
 
     def tag_target(self, oid: Oid) -> Oid:
@@ -430,8 +427,7 @@ class Pack:
         """Returns the content of a small object, with its deltas applied."""
         deltas = list[bytes]()
         left = TAG_BYTES_MAX
-        while at is not None:
-            entry = self._entry(at)
+        for entry in self._chain(at):
             if entry.size > left:
                 raise MalformedPack("tag too large")
             left -= entry.size
@@ -439,8 +435,18 @@ class Pack:
             if entry.base is None:
                 return _patched(text, deltas)
             deltas.append(text)
-            at = self._source(entry.base)
         raise MalformedPack("not here")
+
+    def _chain(self, at: int | None) -> Iterator[PackEntry]:
+        """Yields an entry, and then each delta base that is in this pack."""
+        seen = set[int]()
+        while at is not None:
+            if at in seen:
+                raise MalformedPack("the deltas form a cycle")
+            seen.add(at)
+            entry = self._entry(at)
+            yield entry
+            at = None if entry.base is None else self._source(entry.base)
 
     def _inflated(self, entry: PackEntry) -> bytes:
         stream = zlib.decompressobj()

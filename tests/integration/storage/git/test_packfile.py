@@ -2,6 +2,8 @@
 Damage during a read raises an error and does not crash the process."""
 
 import os
+import struct
+import zlib
 from pathlib import Path
 
 import pytest
@@ -88,3 +90,24 @@ def test_a_delta_with_an_unterminated_size_field_is_refused() -> None:
     """Parsing the size without a limit would let a 1 KB pack occupy the node for a minute."""
     with pytest.raises(MalformedPack):
         delta_sizes(b"\xff" * 3000 + b"\1\1")
+
+
+@pytest.mark.timeout(10)
+@pytest.mark.parametrize("method", ["kind", "content"])
+def test_a_cycle_of_deltas_is_reported_as_damage(tmp_path: Path, method: str) -> None:
+    first = b"\x01" * 20
+    second = b"\x02" * 20
+    empty_ref_delta = b"\x70"
+    header = b"PACK" + struct.pack(">LL", 2, 2)
+    entries = [empty_ref_delta + other + zlib.compress(b"") for other in (second, first)]
+    (tmp_path / "cycle.pack").write_bytes(header + b"".join(entries) + bytes(20))
+    fan_out = struct.pack(">256L", 0, 1, *[2] * 254)
+    checksums = bytes(8)
+    offsets = struct.pack(">LL", len(header), len(header) + len(entries[0]))
+    index = b"\xfftOc\0\0\0\2" + fan_out + first + second + checksums + offsets
+    (tmp_path / "cycle.idx").write_bytes(index)
+    with (
+        Pack(tmp_path / "cycle", ObjectFormat.SHA1) as pack,
+        pytest.raises(MalformedPack, match="cycle"),
+    ):
+        getattr(pack, method)(Oid(first.hex()))
