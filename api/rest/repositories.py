@@ -193,7 +193,9 @@ class RepositoryRoutes:
         following = write_cursor(names[limit - 1]) if len(names) > limit else None
         headers = read_headers(register, fresh.consistency)
         if following is not None:
-            headers |= link_next(request, cursor=following, limit=limit)
+            headers |= link_next(
+                request, cursor=following, limit=limit, incomplete="true" if incomplete else None
+            )
         states = [
             RefState(name=ref, oid=register.refs[ref].oid, peeled=register.refs[ref].peeled)
             for ref in names[:limit]
