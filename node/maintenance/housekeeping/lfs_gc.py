@@ -14,7 +14,6 @@ mark.
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
 from itertools import islice
 
 import structlog
@@ -25,6 +24,7 @@ from node.ports.journal import Journal
 from node.protocol.model.change import ChangeKind, PackRef, Request
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
+from node.protocol.model.mark_options import MarkOptions
 from node.protocol.model.register import Register
 
 PAUSE_S = 2.0
@@ -33,8 +33,6 @@ Each batch forces running pushes to be revalidated."""
 TRIES = 20
 """The maximum number of attempts to drop files.
 An attempt fails if a push arrives between finding and dropping the files."""
-_ORPHANS_PREFIX = "orphans "
-"""Begins the ``Request.key`` of a mark that drops orphans. Clients' keys never contain a space."""
 
 log = structlog.get_logger()
 
@@ -94,14 +92,12 @@ def old_files(register: Register, keeps_from: int) -> set[Digest]:
 
 
 def dropping_orphans(mark: Request) -> Request:
-    """Records an admin's request to drop orphans in the idempotency key, which a mark otherwise
-    lacks. This needs no cluster level: releases up to 0.6.0 ignore the key, and always drop
-    orphans."""
-    return replace(mark, key=_ORPHANS_PREFIX + mark.txn)
+    """Returns the mark with an admin's request to drop orphans."""
+    return MarkOptions(drops_orphans=True).stored_in(mark)
 
 
 def _drops_orphans(mark: Request) -> bool:
-    return mark.key == _ORPHANS_PREFIX + mark.txn
+    return MarkOptions.of(mark).drops_orphans
 
 
 async def count_dropped(journal: Journal, register: Register) -> int:
