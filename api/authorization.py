@@ -17,7 +17,7 @@ from fastapi import Request
 from starlette.types import Scope
 
 from api.outpost_routing import has_outpost_route, nearest
-from api.problems import Problem, problem
+from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
 from node.access import rules
@@ -37,6 +37,7 @@ from node.common.text.hosts import network_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import code_of
 from node.service.access.authorizer import Access
 from node.service.routing import allow_stand_in, require_local
 
@@ -431,7 +432,7 @@ def refusal(decision: Decision) -> Problem:
     reason = f"{decision.reason[:1].upper()}{decision.reason[1:]}."
     match decision.answer:
         case Ruling.UNIDENTIFIED:
-            return problem("unauthenticated", reason)
+            return problem("unauthenticated", reason, **code_field(code_of(decision.reason)))
         case Ruling.HIDDEN:
             return problem("repository-absent", reason)
         case Ruling.UNKNOWN:

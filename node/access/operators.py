@@ -17,6 +17,7 @@ from datetime import UTC, datetime
 from node.access.rules import Credential
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import NameRefused, check_node_id
+from node.protocol.model.reasons import Reason
 from node.protocol.model.times import Now
 
 PREFIX = "gqo_"
@@ -59,9 +60,8 @@ def credential(
     except (ValueError, NameRefused):
         return Credential(flaw="this is not a valid operator's secret: copy all of it")
     if not verify(node, _statement(cluster, node, at_s, to), signature):
-        return Credential(
-            flaw=f"this operator's secret was not made with a key that {node} has in this cluster"
-        )
+        flaw = f"this operator's secret was not made with a key that {node} has in this cluster"
+        return Credential(flaw=Reason.KEY_UNKNOWN.worded(flaw))
     if (to == PAGE) != (me == PAGE):
         return Credential(
             flaw=(

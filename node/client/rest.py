@@ -109,6 +109,10 @@ def authorization(url: str, *, own: bool = False) -> dict[str, str]:
     return {"Authorization": f"Bearer {secret}"} if secret else {}
 
 
+_OUT_OF_DATE = (9, 10)
+"""OpenSSL's ``X509_V_ERR_CERT_NOT_YET_VALID`` and ``X509_V_ERR_CERT_HAS_EXPIRED``."""
+
+
 class NodeSilent(Exception):
     """The node refused the connection or timed out.
     ``sent`` is true if the node may have received the request."""
@@ -122,6 +126,12 @@ class NodeSilent(Exception):
         """Whether the failure was a TLS error.
         In that case the node is already running, so starting it would not help."""
         return isinstance(self.__cause__, SSLError)
+
+    @property
+    def certificate_out_of_date(self) -> bool:
+        """Whether the node's certificate has expired, or is not yet valid."""
+        cause = self.__cause__
+        return isinstance(cause, SSLCertVerificationError) and cause.verify_code in _OUT_OF_DATE
 
     @property
     def timed_out(self) -> bool:

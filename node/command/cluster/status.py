@@ -29,6 +29,7 @@ from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
 from node.command.repo.repositories import list_repos
+from node.protocol.model.reasons import Reason
 
 REQUEST_TIMEOUT_S = 3.0
 REPOSITORIES_MAX = 50
@@ -48,6 +49,8 @@ class NodeStatus(TypedDict):
     reason: str | None
     health: Health | None
     seen_by: NotRequired[str]
+    reason_code: NotRequired[str]
+    """Why the node does not answer, if that has a code."""
 
 
 class RepositoryStatus(Listed):
@@ -140,6 +143,8 @@ def node_status(node: ClusterNode) -> NodeStatus:
         ready = get(node.url, "/readyz?role=write", REQUEST_TIMEOUT_S)
         health = get(node.url, "/health", REQUEST_TIMEOUT_S).body_as(Health)
     except NodeSilent as error:
+        if error.certificate_out_of_date:
+            state["reason_code"] = Reason.CERTIFICATE_OUT_OF_DATE.value
         return {**state, "running": state["running"] or error.tls_failed, "reason": str(error)}
     return {
         **state,

@@ -115,7 +115,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
     if any("node_id" in (statuses[node]["health"] or {}) for node in peers):
         return []
     with suppress(NodeSilent):
-        if all(Symptom.KEY_UNKNOWN.shown_by(get(node.url, "/whoami").reason) for node in peers):
+        if all(_refuses_key(node.url) for node in peers):
             detail = (
                 f"the other nodes refuse the key of {own.id}: it was removed or never added, "
                 "or its key was replaced"
@@ -186,3 +186,8 @@ def broker_connections(statuses: Statuses) -> list[Check]:
     if found or not connected:
         return found
     return [Check("broker connection", "ok", f"RabbitMQ is used by {', '.join(connected)}")]
+
+
+def _refuses_key(url: str) -> bool:
+    answer = get(url, "/whoami")
+    return Symptom.KEY_UNKNOWN.shown_by(answer.reason, answer.problem.get("code"))

@@ -11,6 +11,7 @@ from node.command.doctor.network import if_moved
 from node.command.local.home import ClusterNode
 from node.common.platform.installation import helm_release, installation_of
 from node.crypto.validity import RENEW, helm_remedy
+from node.protocol.model.reasons import Reason, from_code
 from node.protocol.model.released_text import Symptom
 
 _DEGRADED = {
@@ -152,7 +153,7 @@ def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
     problem = partial(Check, "nodes", "problem", state["reason"] or "")
     if not node.address:
         return problem(installation.advice(*installation.restart), installation.restart)
-    if _has(state, Symptom.CERTIFICATE_OUT_OF_DATE):
+    if from_code(state.get("reason_code")) is Reason.CERTIFICATE_OUT_OF_DATE:
         release = helm_release(urlsplit(node.url).hostname or "")
         remedy = helm_remedy(release) if release else f"on its machine: {RENEW}"
         return problem(

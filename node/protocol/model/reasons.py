@@ -56,6 +56,8 @@ class Reason(Enum):
     PERMISSION_DENIED = "permission-denied"
     RESTORING = "restoring"
     NO_MEMBER = "no-member"
+    KEY_UNKNOWN = "key-unknown"
+    CERTIFICATE_OUT_OF_DATE = "certificate-out-of-date"
 
     def sentence(self, *names: object, note: str = "") -> "Sentence":
         """Returns the fixed sentence of this reason."""

@@ -20,7 +20,6 @@ class Symptom(Enum):
     DISK_FULL = r"disk full\b"
     DISK_FAILED = "disk failed: "
     PERMISSION_DENIED = "permission denied: "
-    CERTIFICATE_OUT_OF_DATE = "certificate (has expired|is not yet valid)"
     RESTORING = "this node has rejoined, "
     PEER_IS_NO_MEMBER = "it is (new|rejoining)$"
     PEER_REFUSES_WHILE_REJOINING = r"\S+ refused a .*this node is rejoining"
@@ -43,6 +42,7 @@ _SYMPTOMS: Mapping[Reason | None, Symptom] = {
     Reason.PERMISSION_DENIED: Symptom.PERMISSION_DENIED,
     Reason.RESTORING: Symptom.RESTORING,
     Reason.NO_MEMBER: Symptom.PEER_IS_NO_MEMBER,
+    Reason.KEY_UNKNOWN: Symptom.KEY_UNKNOWN,
 }
 
 _TORN = "its file is damaged and was not made whole: "

@@ -266,9 +266,8 @@ def test_doctor_relays_the_warnings_of_a_node() -> None:
     )
     assert found.state == "note"
     assert all(words in found.detail for words in ("node-2", "cert.pem expires on 2026-12-24"))
-    (found,) = nodes.nodes_reachable(
-        {place: {**serving, "serving": False, "reason": "not accepted: certificate has expired"}}
-    )
+    silent = {"serving": False, "reason": "any words", "reason_code": "certificate-out-of-date"}
+    (found,) = nodes.nodes_reachable({place: serving | silent})
     assert found.state == "problem"
     assert found.fix.startswith("on its machine: gitquorum renew-certificate;")
 
