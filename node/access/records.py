@@ -19,7 +19,7 @@ from node.access.links import in_force, is_further, issuer_of
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.access.unfinished import UnfinishedRun
+from node.access.unfinished import Run
 from node.access.visibility import Visibility
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
@@ -276,8 +276,8 @@ class RepositoryRecord(_Strict, frozen=True):
     """Whether archives contain large files instead of their pointers."""
     lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
-    unfinished: UnfinishedRun | None = None
-    """The restore that has yet to write the saved settings. It grants and forbids nothing."""
+    unfinished: Run | None = None
+    """The restore or import that has not finished. It grants and forbids nothing."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
 
     def __post_init__(self) -> None:
@@ -405,7 +405,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "a topic", record.topics
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
-        yield Feature.UNFINISHED_RESTORES, "recording an unfinished restore", record.unfinished
+        yield Feature.UNFINISHED_RUNS, "recording an unfinished run", record.unfinished
     if isinstance(record, Hook):
         yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
         yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret

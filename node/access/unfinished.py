@@ -1,16 +1,18 @@
 """The record of a restore or an import that has not finished.
 
-Each fact is stored by the change that makes it true, so that no interruption can separate the two:
+A ``Run`` says which command is writing to a repository, and from which source. It is stored in
+``RepositoryRecord.unfinished`` before the content, and removed after the settings. A restore stores
+it if it has settings to write, and an import if it marks the repository as incomplete.
 
-    the source              in the idempotency key of the repository's creation
-    the phase "content"     in temporary refs, which also make the nodes refuse clones
-    the phase "settings"    in ``RepositoryRecord.unfinished``, along with the interim protection
-                            rules
+The phase is not stored. Refs and settings cannot change in one write, so an interruption could
+leave a stored phase that contradicts the refs. The commands read the phase from the refs instead.
 
-Only a restore has the second phase, because every run of an import writes the source's settings.
-``unfinished_restore`` and ``unfinished_run`` return the record, whichever release has begun.
+Nothing is stored below level 6, without access control, or by an earlier release. The source is
+then in the idempotency key of the repository's creation. ``unfinished_restore`` and
+``unfinished_run`` return an ``UnfinishedRun`` in either case.
 """
 
+from dataclasses import dataclass
 from typing import Annotated, Literal
 
 import msgspec
@@ -18,9 +20,16 @@ import msgspec
 Kind = Literal["restore", "import"]
 
 
-class UnfinishedRun(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
+class Run(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     kind: Kind
-    source: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{0,64}\Z")]
-    """The digest of the saved position or of the imported address. It is empty if it is unknown."""
+    source: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{1,64}\Z")]
+    """The digest of the saved position or of the imported address."""
+
+
+@dataclass(frozen=True, slots=True)
+class UnfinishedRun:
+    kind: Kind
+    source: str
+    """As in ``Run``. It is empty if it is unknown."""
     phase: Literal["content", "settings"]
     """What remains to be written. The content consists of refs and large files, and comes first."""

@@ -51,10 +51,9 @@ class ShownDeletion(TypedDict, total=False):
     erased_ms: int
 
 
-class ShownUnfinishedRun(TypedDict):
-    kind: str
+class ShownRun(TypedDict):
+    kind: Literal["restore", "import"]
     source: str
-    phase: str
 
 
 class ShownRecord(TypedDict, total=False):
@@ -89,7 +88,7 @@ class ShownRecord(TypedDict, total=False):
     jobs: dict[str, ShownJob]
     archive_lfs: bool
     lost_files: list[str]
-    unfinished: ShownUnfinishedRun
+    unfinished: ShownRun
 
     # A hook
     url: str

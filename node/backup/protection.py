@@ -3,14 +3,14 @@ description, the topics, and the settings for large files.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
 an interim record reserves the protected refs for admins. If the restore is interrupted, the next
-run recognizes the interim record by its ``unfinished`` field, and replaces it.
+run from the same source recognizes the interim record by its ``unfinished`` field, and replaces it.
 """
 
 from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
 from node.access.unfinished import UnfinishedRun
-from node.answers.records import ShownRecord, ShownRule, ShownUnfinishedRun
+from node.answers.records import ShownRecord, ShownRule, ShownRun
 from node.backup.folder import Folder
 from node.backup.remainder import Remainder
 from node.backup.source import Source
@@ -20,7 +20,7 @@ from node.protocol.features import Feature
 
 IN_PROGRESS = "Restore in progress"
 """The description that users see meanwhile.
-Without ``Feature.UNFINISHED_RESTORES``, it is also the marker."""
+Without ``Feature.UNFINISHED_RUNS``, it is also the marker."""
 
 
 def unfinished_restore(
@@ -30,7 +30,7 @@ def unfinished_restore(
     ended."""
     if rest.can_be_written(folder):
         return UnfinishedRun("restore", digest, "content")
-    if _is_interim(record):
+    if _is_interim(record, digest):
         return UnfinishedRun("restore", digest, "settings")
     return None
 
@@ -39,13 +39,26 @@ def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -
     """Removes the ``unfinished`` field from saved records if the cluster's level is too low.
     The interim rules and the description stay."""
     marked = [record for record in saved.values() if "unfinished" in record]
-    if marked and not Feature.UNFINISHED_RESTORES.allowed_at(source.level()):
+    if marked and not Feature.UNFINISHED_RUNS.allowed_at(source.level()):
         for record in marked:
             del record["unfinished"]
 
 
-def _is_interim(record: ShownRecord) -> bool:
-    return "unfinished" in record or record.get("about") == IN_PROGRESS
+def other_run(record: ShownRecord, digest: str) -> ShownRun | None:
+    """Returns the run that the record names, unless it is the restore from position ``digest``."""
+    run = record.get("unfinished")
+    return None if run == _run(digest) else run
+
+
+def _run(digest: str) -> ShownRun:
+    return ShownRun(kind="restore", source=digest)
+
+
+def _is_interim(record: ShownRecord, digest: str) -> bool:
+    """The description names no source, so it counts for the restore that created the repository."""
+    if "unfinished" in record:
+        return record["unfinished"] == _run(digest)
+    return record.get("about") == IN_PROGRESS
 
 
 class Protections:
@@ -61,7 +74,8 @@ class Protections:
     ) -> None:
         self._source = source
         self._present = dict(present)
-        self._unfinished = {name for name, record in present.items() if _is_interim(record)}
+        self._begun: set[str] = set()
+        """The repositories whose interim record this run has written, and not yet replaced."""
         names = {*ROLES, *trusted}
         self._final = as_stored(
             {name: _restrictions(record, names) for name, record in saved.items() if "/" in name}
@@ -73,7 +87,9 @@ class Protections:
     def wrote(self, name: str) -> bool:
         """Whether the cluster's record looks as if a restore had written it."""
         record = self.record(name).copy()
-        if record.pop("unfinished", None):
+        run = record.get("unfinished")
+        if run and run["kind"] == "restore":
+            del record["unfinished"]
             record["about"] = IN_PROGRESS  # an admin may have edited it
         return bool(self._final.get(name)) and record in (self._interim(name), self._final[name])
 
@@ -83,22 +99,20 @@ class Protections:
         is."""
         if created:
             self._present.pop(name, None)
-            self._unfinished.discard(name)
+            self._begun.discard(name)
         is_due = rest.refs or rest.temporary or name not in self._present
-        if name in self._unfinished or not (is_due and self._final.get(name)):
+        if self._is_unfinished(name, digest) or not (is_due and self._final.get(name)):
             return
         present = self.record(name)
         interim = self._interim(name)
         marked = interim | present
         if "protect" in interim:
             marked["protect"] = interim["protect"] | present.get("protect", {})
-        if Feature.UNFINISHED_RESTORES.allowed_at(self._source.level()):
-            marked["unfinished"] = ShownUnfinishedRun(
-                kind="restore", source=digest, phase="settings"
-            )
+        if Feature.UNFINISHED_RUNS.allowed_at(self._source.level()):
+            marked["unfinished"] = _run(digest)
         self._write(name, difference(present, marked))
         self._present[name] = marked
-        self._unfinished.add(name)
+        self._begun.add(name)
 
     def inherits(self, name: str) -> bool:
         """Whether the repository's owner has rules.
@@ -106,9 +120,9 @@ class Protections:
         owner = self._present.get(name.partition("/")[0], {})
         return bool(self._present.get(owner.get("renamed_to", ""), owner).get("protect"))
 
-    def finish(self, name: str) -> None:
+    def finish(self, name: str, digest: str) -> None:
         """Writes the saved settings. A description that an admin has set in the meantime stays."""
-        if name not in self._unfinished or not self._final.get(name):
+        if not self._is_unfinished(name, digest) or not self._final.get(name):
             return
         present = self.record(name)
         patch = difference(self._interim(name), self._final[name])
@@ -118,7 +132,10 @@ class Protections:
             patch["unfinished"] = None
         self._write(name, patch)
         self._present[name] = self._final[name]
-        self._unfinished.remove(name)
+        self._begun.discard(name)
+
+    def _is_unfinished(self, name: str, digest: str) -> bool:
+        return name in self._begun or _is_interim(self.record(name), digest)
 
     def _interim(self, name: str) -> ShownRecord:
         rules = {

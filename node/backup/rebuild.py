@@ -26,7 +26,7 @@ from node.backup.identity import CONTINUING, Identity, Origin, Relation
 from node.backup.objects import lists_in, objects_of
 from node.backup.omissions import relations
 from node.backup.proof import value_of
-from node.backup.protection import unfinished_restore
+from node.backup.protection import other_run, unfinished_restore
 from node.backup.remainder import Remainder, remainder, temporary, wanted_of
 from node.backup.report import Order, Report
 from node.backup.retention import complete_copy
@@ -49,7 +49,7 @@ from node.protocol.model.metadata_refs import feature_of, is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
-from node.service.read.incomplete import unfinished_command
+from node.service.read.incomplete import COMMANDS, unfinished_command
 
 SUGGESTED_SUFFIX = "-restored"
 LARGE_BYTES = 16 * 1024**2
@@ -71,6 +71,17 @@ _MISMATCHES: Mapping[Relation, str] = {
 
 def is_system(name: str) -> bool:
     return name.startswith(f"{SYSTEM}/")
+
+
+def _left_by_another_run(name: RepoId, command: str) -> CommandError:
+    advice = (
+        "run that command again with its own source or --number, or first run: "
+        f"gitquorum repo delete {name}"
+    )
+    return CommandError(
+        f"it is incomplete, because another run of '{command}' has not finished "
+        f"writing it; {advice}"
+    )
 
 
 class Rebuild:
@@ -259,18 +270,18 @@ class Rebuild:
         if relation not in CONTINUING:
             self._need_copy(key, name, relation)
         elif command := unfinished_command(found):
-            advice = (
-                "run that command again with its own source or --number, or first run: "
-                f"gitquorum repo delete {name}"
-            )
-            raise CommandError(
-                f"it is incomplete, because another run of '{command}' has not finished "
-                f"writing it; {advice}"
-            )
+            raise _left_by_another_run(name, command)
+        elif self._awaits_other_settings(name):
+            raise _left_by_another_run(name, COMMANDS["restore"])
         elif relation == "ahead" and name not in self._report.restored:
             self._report.left_out.append(
                 f"{name}: it exists, and keeps its current refs and settings"
             )
+
+    def _awaits_other_settings(self, name: RepoId) -> bool:
+        """Whether a restore that this run could not finish has left its interim rules."""
+        run = self._rights.protections.record(name).get("unfinished")
+        return run is not None and run["kind"] == "restore" and name not in self._begun
 
     def _need_copy(self, key: RepoId, name: RepoId, relation: Relation) -> None:
         """Raises ``CommandError`` with the command that restores a copy, unless the operator has
@@ -339,9 +350,10 @@ class Rebuild:
             )
         self._report.left_out += self._not_copied(key, name, wanted)
         rest = remainder(self._source, wanted, found)
-        if found and not (rest.refs or rest.files or rest.temporary):
-            self._rights.protections.finish(name)
-            return False
+        if found:
+            has_content_left = self._resume(key, name, rest)
+            if not has_content_left:
+                return False
         stranger = self._rights.stranger(name)
         if stranger:
             order = replace(self._order, only=(self._backup.key_of(key),))
@@ -360,6 +372,23 @@ class Rebuild:
             self._announce_renames(key, name)
         self._send(key, name, wanted, rest, created=found is None)
         return True
+
+    def _resume(self, key: RepoId, name: RepoId, rest: Remainder) -> bool:
+        """Returns whether an earlier attempt has left content to send.
+        If it has left only the settings, they are written here."""
+        digest = self._saved_digest(key)
+        record = self._rights.protections.record(name)
+        intruder = other_run(record, digest)
+        if intruder and rest.refs:
+            raise _left_by_another_run(name, COMMANDS[intruder["kind"]])
+        if rest.files:
+            return True  # even those that the folder lacks, so that they are reported
+        earlier = unfinished_restore(digest, rest, self._folder, record)
+        if earlier is None:
+            return False
+        if earlier.phase == "settings":
+            self._rights.protections.finish(name, digest)
+        return earlier.phase == "content"
 
     def _announce_renames(self, key: RepoId, name: RepoId) -> None:
         """Says why a repository returns under another name than its saved or its last one."""
@@ -435,7 +464,7 @@ class Rebuild:
             sender.write(refs, wanted.head, unfinished=bool(rest.files))
         self._upload(name, rest.files)
         sender.delete(temporary(sender.refs, wanted))
-        self._rights.protections.finish(name)
+        self._rights.protections.finish(name, digest)
 
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         paths = {str(each.sha256): file_of(each.sha256, "lfs") for each in files}

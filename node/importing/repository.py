@@ -10,6 +10,7 @@
    any ref points to them.
 5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
 6. The refs and large files in the cluster are read again, and compared with the source's.
+7. The settings are written, and the record of the run is removed (``run_record.py``).
 
 Unless the import is quick, the repository is marked as incomplete until step 5 ends, so that no
 client clones it empty. A new repository is deleted if the import is refused. After an interruption
@@ -39,7 +40,7 @@ from node.client.sending.pieces import Sender, refs_of
 from node.client.uploads import upload_all
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
-from node.common.text.import_source import creation_key
+from node.common.text.import_source import creation_key, source_digest
 from node.importing.large_files import absent_from, collect
 from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.plan import Plan, plan
@@ -51,6 +52,7 @@ from node.importing.resumption import (
     check_same_import,
     unfinished_run,
 )
+from node.importing.run_record import RunRecord
 from node.importing.selection import Selection, select
 from node.importing.settings import set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
@@ -150,6 +152,7 @@ class _Import:
         self._sender: Sender | None = None
         self._earlier: UnfinishedRun | None = None
         """What an earlier run has left unfinished."""
+        self._record = RunRecord(url, self._repository, source_digest(source.url))
 
     def run(self) -> Report:
         # If the source is unreachable, keep what was downloaded before.
@@ -171,6 +174,7 @@ class _Import:
             )
         self._limits = found.get("limits", {})
         level = self._limits.get("level", LOWEST)
+        self._record.level = level
         selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
         self._format = selection.object_format or format_in(found)
         if self._format is not format_in(found) and found.get("object_format_fixed", True):
@@ -191,6 +195,7 @@ class _Import:
         if answer.status in (404, 410):
             return []
         level = answer.require(self._name, Repository).get("limits", {}).get("level", LOWEST)
+        self._record.level = level
         selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
         here = self._existing_refs(selection, None)
         there = self._download_checked(selection, here)
@@ -219,7 +224,8 @@ class _Import:
         """Returns the refs of a pre-existing repository.
         Raises ``CommandError`` if the import must not modify it."""
         here = refs_of(self._url, self._name)
-        self._earlier = unfinished_run(self._url, self._repository, here)
+        stored = self._record.read()
+        self._earlier = unfinished_run(self._url, self._repository, here, stored)
         if self._earlier and self._earlier.kind == "restore":
             raise CommandError(
                 f"{self._name} is half restored; run gitquorum restore again, "
@@ -232,10 +238,16 @@ class _Import:
             self._reporter.progress(f"{self._name} exists: continuing an earlier import")
         return here
 
+    def _is_live(self, here: Mapping[str, str]) -> bool:
+        """Whether the repository's content is complete, so that clients may be using it."""
+        if self._earlier:
+            return self._earlier.phase == "settings"
+        return bool(here)
+
     def _transfer(self, selection: Selection, head: str | None, here: Mapping[str, str]) -> Report:
         job = self._job
         left_out = selection.left_out
-        live = bool(here) and self._earlier is None
+        live = self._is_live(here)
         with nullcontext() if live else self._marked_if_slow():
             there = self._download_checked(selection, here)
             if job.public is False and self._created_version is None:
@@ -256,7 +268,13 @@ class _Import:
             self._mark_incomplete()
 
         sender = Sender(
-            self._url, self._name, self._folder.copy, self._reporter, purpose="import", live=live
+            self._url,
+            self._name,
+            self._folder.copy,
+            self._reporter,
+            purpose="import",
+            live=live,
+            before_marking=self._record.write,
         )
         self._sender = sender
         steps = plan(
@@ -295,6 +313,7 @@ class _Import:
 
         warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
         warnings += self._write_settings()
+        self._record.remove()
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -344,7 +363,14 @@ class _Import:
         with suppress(CommandError, NodeSilent):
             empty.create(self._format)
             # A line from this thread would garble git's progress line.
-            sender = Sender(self._url, self._name, empty.path, Silent(), purpose="import")
+            sender = Sender(
+                self._url,
+                self._name,
+                empty.path,
+                Silent(),
+                purpose="import",
+                before_marking=self._record.write,
+            )
             sender.mark_incomplete()
             self._changes += sender.changes
         shutil.rmtree(empty.path, ignore_errors=True)
@@ -353,16 +379,19 @@ class _Import:
         """Like ``_download``, but raises ``CommandError`` if the source seems to be the wrong
         one."""
         job = self._job
-        live = bool(here) and self._earlier is None
-        there = self._download(selection, here if live else {})
+        live = self._is_live(here)
+        earlier = self._earlier
+        is_foreign = earlier is not None and earlier.source != source_digest(self._source.url)
+        # Objects from the cluster would make another source seem to have the imported refs.
+        there = self._download(selection, here if live and not is_foreign else {})
         if job.prune and live and not there:
             raise CommandError(
                 "the source has no refs, so --prune would delete everything; check the source"
             )
         if live and job.update and not job.allow_unrelated:
             check_related(self._url, self._repository, self._source.url, self._local, there, here)
-        if self._earlier and not job.allow_unrelated:
-            check_same_import(self._earlier, self._repository, self._source.url, self._local, here)
+        if earlier and not job.allow_unrelated:
+            check_same_import(earlier, self._repository, self._source.url, self._local, here)
         return there
 
     def _download(self, selection: Selection, here: Mapping[str, str]) -> dict[str, str]:
@@ -504,6 +533,8 @@ class _Import:
                 ref.startswith(TEMPORARY_PREFIXES) for ref in sender.refs
             ):
                 sender.finish()
+                if self._record.is_written:
+                    self._record.remove()
 
     def _remove(self, *, interrupted: bool) -> bool:
         """Deletes a repository that this run created.

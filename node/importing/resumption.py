@@ -1,10 +1,11 @@
 """Recognizes the repository of an interrupted import, so that rerunning the same command can finish
 the import.
 
-An import that needs several pushes marks the repository as incomplete (``pieces.py``). Without that
-marker, an import can resume in two cases. In the first, the repository has exactly the source's
-refs, so nothing is overwritten. In the second, it was created with the source's default branch
-(``repo create`` sets none), refs were only added, and each ref matches the source.
+An import that needs several pushes marks the repository as incomplete (``pieces.py``), and records
+its source (``run_record.py``). Without either, an import can resume in two cases. In the first, the
+repository has exactly the source's refs, so nothing is overwritten. In the second, it was created
+with the source's default branch (``repo create`` sets none), refs were only added, and each ref
+matches the source.
 
 An update or a resumed import must not mix two projects. So the repository must either record this
 source as its origin (``import_source.py``), or share history with the source.
@@ -12,7 +13,7 @@ source as its origin (``import_source.py``), or share history with the source.
 
 from collections.abc import Iterable, Mapping
 
-from node.access.unfinished import Kind, UnfinishedRun
+from node.access.unfinished import Kind, Run, UnfinishedRun
 from node.answers.history import Entry, HistoryAnswer, Submission
 from node.client.errors import CommandError
 from node.client.repositories import path_of
@@ -27,12 +28,16 @@ HISTORY_PAGE = 256
 
 
 def unfinished_run(
-    url: str, repository: RepositoryName, refs: Mapping[str, str]
+    url: str, repository: RepositoryName, refs: Mapping[str, str], stored: Run | None
 ) -> UnfinishedRun | None:
-    """Returns the restore or import that has marked the repository with these refs as
-    incomplete."""
+    """Returns the restore or import that has not finished the repository with these refs.
+    ``stored`` is the run that the repository's settings name."""
     if is_half("restore", refs):
-        return UnfinishedRun("restore", "", "content")
+        source = stored.source if stored and stored.kind == "restore" else ""
+        return UnfinishedRun("restore", source, "content")
+    if stored:
+        has_content = bool(refs) and not is_half("import", refs)
+        return UnfinishedRun(stored.kind, stored.source, "settings" if has_content else "content")
     if is_half("import", refs):
         return UnfinishedRun("import", _source_of(url, repository) or "", "content")
     return None

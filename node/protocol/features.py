@@ -61,7 +61,7 @@ class Feature(Enum):
     REPORTED_RIGHTS = 6, "counting a status by the rights with which it was reported"
     KEPT_ORPHANS = 6, "the assurance that no node collects large files without a pointer"
     SHARED_AUTH_TIME = 6, "remembering on all nodes that an issuer sends `auth_time`"
-    UNFINISHED_RESTORES = 6, "recording an unfinished restore in the repository's settings"
+    UNFINISHED_RUNS = 6, "recording an unfinished restore or import in the repository's settings"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -6,7 +6,7 @@ protect the pieces from garbage collection, and let a rerun resume. They also ma
 incomplete until ``Sender.finish`` deletes them.
 """
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Literal, TypeVar
@@ -47,9 +47,11 @@ class Sender:
         *,
         purpose: Literal["import", "restore"],
         live: bool = False,
+        before_marking: Callable[[], None] = lambda: None,
     ) -> None:
         """The repository must exist.
-        If ``live`` is set, the repository is already complete and is never marked incomplete."""
+        If ``live`` is set, the repository is already complete and is never marked incomplete.
+        ``before_marking`` is called before each push of a ref that marks it as incomplete."""
         path = path_of(repository_name(name))
         found = get(url, path).require(name, Repository)
         self.limits = found.get("limits", {})
@@ -68,6 +70,7 @@ class Sender:
         self._prefix = f"{usual if Feature.MORE_REFS.allowed_at(self._level) else lowest}{purpose}/"
         self._own_prefixes = tuple(f"{prefix}{purpose}/" for prefix in TEMPORARY_PREFIXES)
         self._needs_marker = not live
+        self._before_marking = before_marking
 
     def write(self, refs: Mapping[str, str], head: str | None, *, unfinished: bool = False) -> None:
         """Creates or moves refs.
@@ -154,7 +157,12 @@ class Sender:
     def _temporary(self, oids: Iterable[str]) -> dict[str, str]:
         return {self._prefix + oid: oid for oid in oids if self._prefix + oid not in self.refs}
 
+    def _is_marker(self, ref: str) -> bool:
+        return ref.startswith(self._prefix) and ref.startswith(INCOMPLETE_PREFIXES)
+
     def _push(self, refs: Mapping[str, str], pack: Path | None, head: str | None = None) -> None:
+        if any(self._is_marker(ref) and not is_zero(oid) for ref, oid in refs.items()):
+            self._before_marking()
         done = 0
         for portion in portions(refs, head):
             pushes = written(

@@ -5,12 +5,12 @@ from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
 
-_COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}
+COMMANDS = {"restore": "gitquorum restore", "import": "gitquorum repo import"}
 
 
 def unfinished_command(register: Register) -> str:
     """Returns the command that left an import or restore unfinished, or an empty string."""
-    for purpose, command in _COMMANDS.items():
+    for purpose, command in COMMANDS.items():
         folders = (RefName(prefix + purpose) for prefix in INCOMPLETE_PREFIXES)
         if any(folder in register.refs.folders for folder in folders):
             return command

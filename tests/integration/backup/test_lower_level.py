@@ -29,7 +29,7 @@ def test_the_record_of_an_unfinished_restore_does_not_block_the_accounts(tmp_pat
         assert "unfinished" in old.do("GET", "/access")["records"][WEB]
         backup(old.url, second, None, Recorder())
 
-    monkeypatch.setattr(Feature.UNFINISHED_RESTORES, "level", 1000)
+    monkeypatch.setattr(Feature.UNFINISHED_RUNS, "level", 1000)
     with operated(tmp_path / "new") as new:
         restore(new.url, second, Recorder())
         records = new.do("GET", "/access")["records"]

@@ -6,8 +6,9 @@ from unittest.mock import Mock
 import pytest
 
 from node.access.records import RecordRefused, RepositoryRecord, check_level
-from node.access.unfinished import UnfinishedRun
+from node.access.unfinished import Run
 from node.backup.source import Source
+from node.client.errors import CommandError
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from tests.support.fakes.command_cluster import Recorder
@@ -108,8 +109,40 @@ def test_a_new_cluster_gets_the_accounts_after_an_admin_has_edited_the_descripti
         assert "ada" in records(new)
 
 
+def test_a_rerun_does_not_replace_the_interim_rules_of_another_restore(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    interrupt_restore(node, node.backup, "protection.Protections.finish")
+    node.do("PATCH", "/access", {WEB: {"unfinished": {"source": "0" * 64}}})
+    interim = records(node)[WEB]
+    restore(node.url, node.backup, Recorder())
+    assert records(node)[WEB] == interim
+
+
+def test_a_rerun_sends_nothing_to_a_repository_that_an_import_has_begun_to_fill(node):
+    node.do("DELETE", f"/repos/{WEB}")
+    interrupt_restore(node, node.backup, "protection.Protections.begin")
+    node.do("PATCH", "/access", {WEB: {"unfinished": {"kind": "import", "source": "0" * 32}}})
+    said = Recorder()
+    with pytest.raises(CommandError):
+        restore(node.url, node.backup, said, only=[WEB])
+    assert "another run of 'gitquorum repo import'" in "\n".join(said.said)
+    assert node.do("GET", f"/repos/{WEB}/refs")["refs"] == []
+
+
+def test_a_restore_fails_if_one_from_another_folder_has_not_written_the_settings(node, tmp_path):
+    node.do("DELETE", f"/repos/{WEB}")
+    interrupt_restore(node, node.backup, "protection.Protections.finish")
+    backup(node.url, tmp_path / "other", None, Recorder())
+    said = Recorder()
+    with pytest.raises(CommandError):
+        restore(node.url, tmp_path / "other", said, only=[WEB])
+    assert "another run of 'gitquorum restore'" in "\n".join(said.said)
+    restore(node.url, node.backup, Recorder(), only=[WEB])
+    assert records(node)[WEB] == KEPT
+
+
 def test_an_unfinished_restore_is_not_recorded_below_level_6():
-    record = RepositoryRecord(unfinished=UnfinishedRun("restore", "0" * 64, "settings"))
+    record = RepositoryRecord(unfinished=Run("restore", "0" * 64))
     with pytest.raises(RecordRefused, match="needs cluster level 6"):
         check_level(record, 5)
 
