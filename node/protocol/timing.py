@@ -19,8 +19,9 @@ class Timing:
     """A node sends keepalives at this interval, once a claim or a proposal has taken this long, or
     twice as long between distant voters (C14)."""
     abort_s: float = 0.6
-    """The extra time allowed for aborting a change.
-    After that, the client receives the outcome ``unknown``."""
+    """The least extra time allowed for aborting a change."""
+    outage_s: float = 0.0
+    """How long a majority may be missing before requests stop waiting for it (C8)."""
     hold_s: float = 0.3
     """How long a voter that has just accepted a change may delay another node's claim (C7)."""
     turn_s: float = 0.3
@@ -48,6 +49,12 @@ class Timing:
     """How long a handover may delay other requests while the new voters catch up (P3)."""
     updates_in_time: int = 2_500
     """Timeouts are scaled up for a change that has more ref updates than this."""
+
+    @property
+    def doubt_s(self) -> float:
+        """How long after its deadline a client waits for the outcome of a change in doubt.
+        After that, it receives the outcome ``unknown`` (C5)."""
+        return max(self.abort_s, self.outage_s - self.prepare_s)
 
     def extra_s(self, work: Change | Request | None) -> float:
         """How long a voter may be too busy with a large change to say anything."""
