@@ -535,7 +535,8 @@ class Config(BaseSettings):
     abort_timeout_s: Positive = Field(
         default=0.6,
         description=(
-            "Extra time for the abort. After it, the client is told that the outcome is unknown."
+            "Extra time for the abort. After it, or after outage_wait_s if that is later, "
+            "the client is told that the outcome is unknown."
         ),
     )
     read_timeout_s: Positive = Field(
@@ -543,6 +544,15 @@ class Config(BaseSettings):
         description=(
             "How long a linearizable read waits without progress. With progress, "
             "it waits up to 60 s."
+        ),
+    )
+    outage_wait_s: float = Field(
+        default=15.0,
+        ge=0,
+        le=60,
+        description=(
+            "Requests wait for a missing majority until it has been missing for this long. "
+            "0: they are refused at once."
         ),
     )
     heartbeat_s: Positive = Field(
@@ -1125,7 +1135,10 @@ class Config(BaseSettings):
         default = Timing()
         recall_s = default.recall_s * max(1.0, self.prepare_timeout_s / default.prepare_s)
         return Timing(
-            prepare_s=self.prepare_timeout_s, abort_s=self.abort_timeout_s, recall_s=recall_s
+            prepare_s=self.prepare_timeout_s,
+            abort_s=self.abort_timeout_s,
+            outage_s=self.outage_wait_s,
+            recall_s=recall_s,
         )
 
 

@@ -7,6 +7,7 @@ again. The voter counts and logs the request; this node logs only a failure to f
 
 A degraded node forwards in the same way, also before it has checked the rights, and while a read is
 already waiting. If no stand-in accepts the request, the handler is run again and serves it here.
+It is also run again after a short outage in which no voter could be reached.
 """
 
 import asyncio
@@ -41,6 +42,7 @@ from api.server.connection import RELAYED
 from api.site import SITE, chosen_site
 from node.common.tasks import cancel_all
 from node.config import Config
+from node.peers.outages import Patience, Retry, current_patience
 from node.peers.peers import repeating
 from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import RepoId
@@ -75,6 +77,10 @@ _LOCAL_READ = CONSISTENCY_HEADER.lower().encode(), b"local"
 _END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
+class _StartOver(Exception):
+    """The handler must run again, because it would now choose other voters."""
+
+
 class _Context(msgspec.Struct, frozen=True):
     """The parts of a client's request that are sent separately, as forwarding would lose them."""
 
@@ -106,40 +112,58 @@ class HttpForwarding:
         async def routed(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
                 return await app(scope, receive, send)
-            reads = _only_reads(scope)
-            stays = reads and _LOCAL_READ in scope["headers"]
-            request = scope.get("forwarded") or RoutedRequest(self._upstream.routing, stays=stays)
-            if request.repository is not None:
-                await self._upstream.consider(scope, request.repository)
-
             body = _Body(receive)
-            try:
-                with request:
-                    if reads and request.via is None:
-                        return await _read_unless_degraded(app, request, scope, body, send)
-                    return await app(scope, body.receive, send)
-            except Elsewhere as elsewhere:
-                if request.via is not None:
-                    log_entry_of(scope).route = "peer"
-                    raise problem("not-a-voter") from None
-                if body.lost:
-                    raise problem(
-                        "body-too-large",
-                        f"The request body must be at most {KEPT_BYTES_MAX} bytes.",
-                    ) from None
-                to = elsewhere.with_traceback(None)
-
-            relay = _Relay(self._upstream, self._config, scope, body, send)
-            failure = await relay.run(to)
-            if failure:
-                # This node serves the request itself, unless it turns out to have no copy.
-                if to.stand_ins:
-                    with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
-                        return await app(scope, body.replay(), send)
-                with RoutedRequest(request.routing, failure=failure, stays=True):
-                    await app(scope, body.replay(), send)
+            retry = self._upstream.routing.retry()
+            with Patience():
+                while await self._serve(app, scope, body, send, retry):
+                    body = _Body(body.replay())
 
         return routed
+
+    async def _serve(
+        self, app: ASGIApp, scope: Scope, body: "_Body", send: Send, retry: Retry
+    ) -> bool:
+        """Serves or forwards the request. Returns true if it must start over after an outage."""
+        reads = _only_reads(scope)
+        stays = reads and _LOCAL_READ in scope["headers"]
+        request = scope.get("forwarded") or RoutedRequest(self._upstream.routing, stays=stays)
+        if request.repository is not None:
+            await self._upstream.consider(scope, request.repository)
+
+        try:
+            with request:
+                if reads and request.via is None:
+                    await _read_unless_degraded(app, request, scope, body, send)
+                else:
+                    await app(scope, body.receive, send)
+                return False
+        except _StartOver:
+            return True
+        except Elsewhere as elsewhere:
+            if request.via is not None:
+                log_entry_of(scope).route = "peer"
+                raise problem("not-a-voter") from None
+            if body.lost:
+                raise problem(
+                    "body-too-large", f"The request body must be at most {KEPT_BYTES_MAX} bytes."
+                ) from None
+            to = elsewhere.with_traceback(None)
+
+        relay = _Relay(self._upstream, self._config, scope, body, send)
+        failure = await relay.run(to)
+        if not failure:
+            return False
+        if await retry.after(failure):
+            return True
+
+        # This node serves the request itself, unless it turns out to have no copy.
+        if to.stand_ins:
+            with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
+                await app(scope, body.replay(), send)
+                return False
+        with RoutedRequest(request.routing, failure=failure, stays=True):
+            await app(scope, body.replay(), send)
+        return False
 
     def unwrap(self, scope: Scope, receive: Receive, send: Send) -> tuple[Scope, Receive, Send]:
         """Restores the client's original request from one that a peer has forwarded.
@@ -194,22 +218,29 @@ async def _read_unless_degraded(
     app: ASGIApp, request: RoutedRequest, scope: Scope, body: "_Body", send: Send
 ) -> None:
     """Runs a read. Cancels it and raises ``Elsewhere`` if this node turns out to be degraded before
-    the response has begun."""
+    the response has begun. Raises ``_StartOver`` if it waits for a repository's home, and an
+    outpost has taken over."""
     clock = asyncio.get_running_loop().time
     began_at = clock()
-    elsewhere: Elsewhere | None = None
+    patience = current_patience()
+    elsewhere: Elsewhere | _StartOver | None = None
+    answered = False
 
     def check() -> None:
         nonlocal elsewhere
-        if elsewhere or body.lost:
+        if elsewhere or body.lost or answered:
             return
         elsewhere = request.to_stand_in(clock() - began_at)
+        if not elsewhere and patience and patience.waited_s and patience.has_alternative():
+            elsewhere = _StartOver()
         if elsewhere:
             deadline.reschedule(0)
 
     async def answer(message: Message) -> None:
+        nonlocal answered
         if elsewhere:  # the cancellation has not arrived yet
             raise elsewhere
+        answered = True
         request.movable = False
         await send(message)
 

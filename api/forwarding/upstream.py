@@ -295,6 +295,9 @@ class _Attempt:
             await self._routing.silence(self.node, 0)
             if self.accepted or self.acts_at_once:
                 await self._routing.silence(self.node, SILENT_S)
+                # If the other voters are silent too, this node's link may be down for a moment.
+                while await self._routing.outlast(self._request.repository):
+                    await self._routing.silence(self.node, SILENT_S)
             deadline.reschedule(0)
 
         async with asyncio.timeout(None) as deadline:

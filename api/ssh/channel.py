@@ -54,6 +54,9 @@ class Channel:
         self._has_gone = asyncio.Event()
         self._loop.add_reader(exits, self._on_disconnect)
 
+    def notify(self, text: str) -> None:
+        ipc.send(self._exits, ipc.Notice(printable_lines(text)[: ipc.TEXT_MAX]))
+
     def exit(self, code: int, errors: str = "") -> None:
         ipc.send(self._exits, ipc.Exit(code, printable_lines(errors)[: ipc.TEXT_MAX]))
 

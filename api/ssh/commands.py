@@ -2,7 +2,6 @@
 It must match a fixed pattern, and never reaches a shell or another program (S4)."""
 
 import re
-from contextlib import nullcontext
 
 import msgspec
 
@@ -16,7 +15,8 @@ from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.forwarding import forward
 from api.ssh.push import push
 from node.access.rules import SELF, Credential, Right
-from node.ports.errors import AccessRefused
+from node.peers.outages import Patience
+from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.service.routing import Elsewhere, RoutedRequest
 from node.ssh.ipc import Command
@@ -35,21 +35,35 @@ _LFS = re.compile(
 
 async def run(ssh_context: SshContext, command: Command, by: Credential, channel: Channel) -> None:
     try:
-        # If no stand-in accepts the command, a degraded node runs it itself.
-        for movable in (True, False):
-            upstream = ssh_context.upstream
-            try:
-                with (
-                    RoutedRequest(upstream.routing, movable=movable) if upstream else nullcontext()
-                ):
-                    await execute(ssh_context, command, by, channel)
-                break
-            except Elsewhere as elsewhere:
-                if await forward(ssh_context, elsewhere, command, by, channel):
-                    break
+        with Patience(lambda awaited: channel.notify(f"gitquorum: waiting for {awaited}")):
+            await _run_or_forward(ssh_context, command, by, channel)
     except Failed as failed:
         channel.exit(1, f"ERROR: {failed}")
     await channel.delivered()
+
+
+async def _run_or_forward(
+    ssh_context: SshContext, command: Command, by: Credential, channel: Channel
+) -> None:
+    if ssh_context.upstream is None:
+        return await execute(ssh_context, command, by, channel)
+
+    routing = ssh_context.upstream.routing
+    retry = routing.retry()
+    movable = True
+    while True:
+        try:
+            with RoutedRequest(routing, movable=movable):
+                return await execute(ssh_context, command, by, channel)
+        except Elsewhere as elsewhere:
+            to = elsewhere.with_traceback(None)
+        try:
+            return await forward(ssh_context, to, command, by, channel)
+        except ReadUnavailable as error:
+            if to.stand_ins:
+                movable = False  # no stand-in accepts the command, so this node runs it itself
+            elif not await retry.after(error):
+                raise Failed(str(error)) from error
 
 
 async def execute(

@@ -12,6 +12,7 @@ from api.ssh.channel import Channel
 from node.access.rules import Credential, identify
 from node.common.logs import Throttle
 from node.common.tasks import Tasks
+from node.peers.outages import Patience
 from node.ssh import ipc
 from node.ssh.ipc import Broke, Command, Goodbye, Known, Offered, Packet, Proved
 
@@ -127,10 +128,7 @@ class SshConnection:
         access = self._access
         if not access.known or (not access.state.key_holders(fingerprint) and not self._refreshed):
             self._refreshed = True
-            for _ in range(TRIES):
-                if await access.try_refresh():
-                    break
-            else:
+            if not await self._refresh():
                 raise _Ended(
                     "this node cannot confirm access rights with its peers: try again, "
                     "or use another node"
@@ -142,6 +140,13 @@ class SshConnection:
                 "ask another node.",
             )
         return Known(bool(access.state.key_holders(fingerprint)))
+
+    async def _refresh(self) -> bool:
+        with Patience():
+            for _ in range(TRIES):
+                if await self._access.try_refresh():
+                    return True
+        return False
 
     async def _serve(self, by: Credential) -> None:
         loop = asyncio.get_running_loop()

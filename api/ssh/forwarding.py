@@ -23,7 +23,7 @@ from api.problems import problem
 from api.ssh.call import Failed, SshContext
 from api.ssh.channel import DELIVERY_S, Channel
 from node.access.rules import Credential
-from node.ports.errors import ReadUnavailable
+from node.peers.outages import Patience
 from node.protocol.model.ids import RepoId, TxnId
 from node.service.routing import Elsewhere, require_local
 from node.ssh import ipc
@@ -59,9 +59,13 @@ class _Context(msgspec.Struct, frozen=True):
 
 async def forward(
     ssh_context: SshContext, to: Elsewhere, command: ipc.Command, by: Credential, channel: Channel
-) -> bool:
-    """Runs the command on a node that has a copy, and passes on its exit status. Returns false if
-    all stand-ins refused the command, which has then read no input. Raises ``Failed``."""
+) -> None:
+    """Runs the command on a node that has a copy, and passes on its exit status.
+
+    Raises:
+        ReadUnavailable: no node has accepted the command, which has then read no input.
+        Failed: for any other failure.
+    """
     assert ssh_context.upstream is not None
     pushes = command.line[4:].startswith("receive-pack")
     spoke = False
@@ -102,16 +106,14 @@ async def forward(
                 if kind == END:
                     status = msgspec.json.decode(data, type=ipc.Exit)
                     channel.exit(status.code, status.errors)
-                    return True
+                    return
                 await channel.write([data])
             raise ConnectionError("the response has no exit status")
     except VoterLost as lost:
         if pushes and spoke:
             raise Failed(lost.for_push(config.client_url)) from lost
         raise Failed(f"{lost}; try again") from lost
-    except (ReadUnavailable, ClientStalled) as error:
-        if to.stand_ins and isinstance(error, ReadUnavailable):
-            return False
+    except ClientStalled as error:
         raise Failed(str(error)) from error
 
 
@@ -162,7 +164,7 @@ class ForwardedCommands:
         request.consistency = context.consistency
         await self._upstream.consider(scope, context.repository)
 
-        with request:
+        with request, Patience():
             try:
                 await require_local(context.repository, read=context.read)
             except Elsewhere:

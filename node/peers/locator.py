@@ -15,7 +15,7 @@ from node.config import Config
 from node.peers.catalog import Catalog
 from node.peers.nodes import Nodes
 from node.peers.peers import Peers
-from node.ports.errors import NodeError, ReadUnavailable
+from node.ports.errors import NodeError, NoMajority, ReadUnavailable
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import LOCATIONS_MAX, Locate, Location, Locations
@@ -68,9 +68,15 @@ class Locator:
             return found[repository]
         voters = self.known.get(repository)
         named = f" ({', '.join(voters.nodes)})" if voters else ""
-        raise ReadUnavailable(
-            f"too few of the nodes that store this repository{named} are answering; try again"
-        )
+        reason = f"too few of the nodes that store this repository{named} are answering; try again"
+        likely = self.likely_voters(repository)
+        if self._peers.outages.lacks(likely.nodes, likely.majority):
+            raise NoMajority(reason, likely.nodes, likely.majority)
+        raise ReadUnavailable(reason)
+
+    def likely_voters(self, repository: RepoId) -> VoterSet:
+        """Returns the last known voters, or else those that placement wants."""
+        return self.known.get(repository) or VoterSet.of(self._catalog.wanted(repository))
 
     async def find_all(
         self, repositories: Sequence[RepoId], *, fresh: bool = False, sizes: bool = False

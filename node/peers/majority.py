@@ -8,12 +8,12 @@ briefly for a slow peer.
 
 import asyncio
 import math
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from node.common.tasks import cancel_all
 from node.peers.peers import Peers
 from node.peers.shared_queries import SharedQueries
-from node.ports.errors import ReadUnavailable, TransportError
+from node.ports.errors import NoMajority, ReadUnavailable, TransportError
 from node.ports.system import Clock
 from node.protocol.messages import Moved, Query, Status
 from node.protocol.model.ids import NodeId
@@ -70,27 +70,31 @@ class Majority:
         votes and is not set aside.
 
         Raises:
-            ReadUnavailable: if too few answer.
+            NoMajority: if too few answer.
         """
         self.check(voters, own)
         began_at = self._clock.now()
-        found = await self.gather(voters, own)
+        set_aside: set[NodeId] = set()
+        found = await self.gather(voters, own, set_aside)
         if len(found) < voters.majority and self._resumed_at > began_at:
-            found = await self.gather(voters, own)
+            found = await self.gather(voters, own, set_aside)
         if len(found) < voters.majority:
-            raise self._too_few(voters, found)
+            raise self._too_few(voters, own, found, set_aside)
         return found
 
     def check(self, voters: VoterSet, own: Status) -> None:
-        """Raise ``ReadUnavailable`` if the reachable voters cannot be a majority."""
+        """Raise ``NoMajority`` if the reachable voters cannot be a majority."""
         counted = [self._me] if self._counts(voters, own) else []
         if len(counted) + len(self._in_reach(voters)) + len(self._slow(voters)) < voters.majority:
-            raise self._too_few(voters, counted)
+            raise self._too_few(voters, own, counted)
 
-    async def gather(self, voters: VoterSet, own: Status) -> dict[NodeId, Status]:
+    async def gather(
+        self, voters: VoterSet, own: Status, set_aside: set[NodeId] | None = None
+    ) -> dict[NodeId, Status]:
         """Collects answers, starting with this node's, until they form a majority or every peer has
         answered or failed. An answer does not count if a newer incarnation of its sender is known
-        (R4). Raises ``VotersChanged``."""
+        (R4), or if its replica is set aside. Such a peer is added to ``set_aside``. Raises
+        ``VotersChanged``."""
         heard = {self._me: own} if self._counts(voters, own) else {}
         answers = fresh(heard, self._peers.epochs.incarnations)
         asked: dict[asyncio.Task[Status | None], NodeId] = {}
@@ -126,6 +130,8 @@ class Majority:
                         behind = voters.number > 0
                     elif not status.set_aside:
                         heard[asked[task]] = status
+                    elif set_aside is not None:
+                        set_aside.add(asked[task])
                 answers = fresh(heard, self._peers.epochs.incarnations)
         finally:
             self._keep_receiving(waiting)
@@ -166,11 +172,21 @@ class Majority:
         late = self._peers.late
         return [node for node in voters.others(self._me) if node in late]
 
-    def _too_few(self, voters: VoterSet, answered: Iterable[NodeId]) -> ReadUnavailable:
-        silent = ", ".join(node for node in voters.others(self._me) if node not in answered)
+    def _too_few(
+        self,
+        voters: VoterSet,
+        own: Status,
+        answered: Container[NodeId],
+        set_aside: Container[NodeId] = (),
+    ) -> NoMajority:
+        others = voters.others(self._me)
+        able = [node for node in others if node not in set_aside]
+        if self._counts(voters, own):
+            able.append(self._me)
+        silent = ", ".join(node for node in others if node not in answered)
         needed = f"{voters.majority} of {len(voters.nodes)}"
         reason = f"an up-to-date read needs {needed} voters; no answer from {silent}"
-        return ReadUnavailable(Reason.NO_QUORUM.worded(reason))
+        return NoMajority(Reason.NO_QUORUM.worded(reason), able, voters.majority)
 
     def _in_turn(self, peers: list[NodeId]) -> list[NodeId]:
         """Rotates the peers, so that no single peer answers all of this node's reads."""

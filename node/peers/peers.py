@@ -29,6 +29,7 @@ from node.peers.heartbeats import Heartbeats, PeerState
 from node.peers.identity import CONFLICT_S, ClusterIdentity
 from node.peers.keepalives import KeepaliveSender
 from node.peers.nodes import Nodes
+from node.peers.outages import Outages
 from node.peers.outbox import DOUBT_S, Outbox
 from node.peers.pod_addresses import PodAddresses
 from node.peers.retry_budget import RetryBudget
@@ -138,6 +139,7 @@ class Peers:
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
         router.far = self._far()
         self.clock = clock = ClusterClock(local_clock, nodes, self)
+        self.outages = Outages(config, clock, self.others)
         self.heartbeats = Heartbeats(
             config=config,
             nodes=nodes,
@@ -328,6 +330,7 @@ class Peers:
         log.info("suspected peers changed", suspected=sorted(self.suspected))
         self.heartbeats.mark_active()
         self.heartbeats.reconsider()
+        self.outages.update(self.others, self.suspected)
         for changed in self._on_suspicion:
             changed(self.suspected)
 

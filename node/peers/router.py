@@ -7,10 +7,13 @@ deliver.
     one end is not connected, or is blocked                over HTTP
     one end is outside the broker's (home) region          over HTTP
 
-When a peer leaves the first state, its unanswered requests are repeated over HTTP. A reply takes
-every path on which its request arrived. So the first reply through the broker proves that the
-broker works in both directions, which ends the second state. If the voter was merely slow, the only
-cost is a few duplicate messages.
+When a peer leaves the first state, its unanswered requests are repeated over HTTP, without their
+packs. A reply takes every path on which its request arrived. So the first reply through the broker
+proves that the broker works in both directions, which ends the second state. If the voter was
+merely slow, the only cost is a few small duplicates.
+
+A request is not overdue while a thin link may still be carrying it. A *bulky* one would hold up all
+others on the one connection to the broker, so it goes alone, and over HTTP.
 
 Both paths carry the same signed envelopes, which may be lost, late or duplicated anyway (M1 to M6),
 so no safety rule depends on this module. A peer gets messages over HTTP only if its heartbeat
@@ -18,19 +21,25 @@ advertises support for them, which older versions lack.
 """
 
 import asyncio
+import math
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import PeerUnreachable
 from node.ports.system import Clock
 from node.ports.transport import MessageSink, TaggedMessage, Transport
-from node.protocol.messages import Commit, Pong, TransportReply
+from node.protocol.messages import Commit, Pong, Prepare, TransportReply
 from node.protocol.model.ids import NodeId
+from node.protocol.transit import carried, transit_s
 
 HEDGE_S = 0.25
 """Requests are resent over HTTP if the broker stays silent this long.
 A frozen broker delays a push by about this much."""
+BULKY_S = 1.0
+"""A request is bulky if the slowest link would need longer than this for it."""
+COPIES = 2
+"""A prepare usually shares this node's link with one copy for another voter."""
 COPY_S = 1.0
 """How long this node keeps copying all requests to an unresponsive broker. Afterwards it sends only
 one envelope per ``COPY_S``, because the broker delivers its whole backlog when it recovers."""
@@ -54,8 +63,8 @@ class _Route:
     silent_since: float | None = None
     copied_at: float = float("-inf")
     in_flight: dict[str, tuple[float, TaggedMessage]] = field(default_factory=dict)
-    """Unanswered requests sent only through the broker, with their send times, oldest first.
-    Bounded by ``Router.forget``."""
+    """Unanswered requests sent only through the broker, oldest first, each with the time by which
+    it should have arrived. Bounded by ``Router.forget``."""
     arrived_by: BoundedDict[str, int] = field(default_factory=lambda: BoundedDict(TRACKED_MAX))
 
 
@@ -134,12 +143,28 @@ class Router:
 
     def post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         """Like ``Transport.post``. The messages must be either all requests or all replies."""
+        bulky = [tagged for tagged in messages if _transit_s(tagged) > BULKY_S]
+        if bulky:
+            messages = [tagged for tagged in messages if _transit_s(tagged) <= BULKY_S]
+        if messages:
+            self._post(to, messages)
+        for tagged in bulky:
+            self._post_bulky(to, tagged)
+
+    def _post(self, to: NodeId, messages: Sequence[TaggedMessage]) -> None:
         if self._fallback is None or to not in self._routes:
             self.transport.post(to, messages)
         elif isinstance(messages[0].message, TransportReply):
             self._post_replies(to, self._routes[to], messages)
         else:
             self._post_requests(to, self._routes[to], messages)
+
+    def _post_bulky(self, to: NodeId, tagged: TaggedMessage) -> None:
+        route = self._routes.get(to)
+        if self._fallback is not None and route is not None and route.accepts_http:
+            self._fallback.post(to, [tagged])
+        else:
+            self.transport.post(to, [tagged])
 
     def _post_requests(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
         if not route.accepts_http:
@@ -151,15 +176,19 @@ class Router:
             return
         now = self._clock.now()
         requests = {
-            tagged.id: (now, tagged) for tagged in messages if type(tagged.message) is not Commit
+            tagged.id: (now + COPIES * _transit_s(tagged), tagged)
+            for tagged in messages
+            if type(tagged.message) is not Commit
         }
         if route.silent_since is None:
             if route.has_broker and self._try_broker(to, messages):
                 route.in_flight |= requests
                 return
         elif now - route.silent_since < COPY_S or (requests and now - route.copied_at >= COPY_S):
-            route.copied_at = now
-            self._try_broker(to, messages)
+            copies = [tagged for tagged in messages if not _transit_s(tagged)]
+            if copies:
+                route.copied_at = now
+                self._try_broker(to, copies)
         self._post_http(to, messages)
 
     def _post_replies(self, to: NodeId, route: _Route, messages: Sequence[TaggedMessage]) -> None:
@@ -195,23 +224,30 @@ class Router:
         """Resends over HTTP any request that the broker may have lost.
         Called at short intervals while any reply is due."""
         for peer, route in self._routes.items():
-            if route.in_flight:
-                sent_at, _ = next(iter(route.in_flight.values()))
-                if now - max(sent_at, route.replied_at) >= HEDGE_S or not self._connected(route):
-                    self._divert(peer, route)
+            if not route.in_flight:
+                continue
+            due_at = min(arrives_at for arrives_at, _ in route.in_flight.values())
+            if not self._connected(route):
+                self._divert(peer, route)
+            elif now - max(due_at, route.replied_at) >= HEDGE_S:
+                self._divert(peer, route, in_transit_at=now)
 
     def forget(self, to: NodeId, number: str) -> None:
         """Forgets a request whose deadline has passed."""
         if to in self._routes:
             self._routes[to].in_flight.pop(number, None)
 
-    def _divert(self, peer: NodeId, route: _Route) -> None:
+    def _divert(self, peer: NodeId, route: _Route, in_transit_at: float = math.inf) -> None:
+        """Repeats the unanswered requests over HTTP, except those that may be in transit."""
         if route.silent_since is None and self._connected(route):
             route.silent_since = self._clock.now()
-        in_flight = route.in_flight
-        route.in_flight = {}
+        overdue = [
+            tagged for arrives_at, tagged in route.in_flight.values() if arrives_at <= in_transit_at
+        ]
+        for tagged in overdue:
+            del route.in_flight[tagged.id]
         try:
-            self._post_http(peer, [tagged for _, tagged in in_flight.values()])
+            self._post_http(peer, [_as_repeat(tagged) for tagged in overdue])
         except PeerUnreachable as error:
             self._sink.undeliverable(peer, str(error))
 
@@ -244,6 +280,18 @@ class Router:
                     continue
             fresh.append(tagged)
         self._sink.deliver(sender, fresh)
+
+
+def _transit_s(tagged: TaggedMessage) -> float:
+    message = tagged.message
+    return transit_s(message.change) if isinstance(message, Prepare) else 0.0
+
+
+def _as_repeat(tagged: TaggedMessage) -> TaggedMessage:
+    message = tagged.message
+    if not isinstance(message, Prepare):
+        return tagged
+    return TaggedMessage(tagged.id, replace(message, packs=carried(message.packs, repeat=True)))
 
 
 @dataclass(frozen=True, slots=True)

@@ -34,18 +34,19 @@ NodeError
 └── ReadRefused                 a repository cannot be read; includes this node's position if known
     ├── RepositoryAbsent        never existed, or was deleted
     └── ReadUnavailable         no majority answered in time, or this replica is set aside
+        ├── NoMajority          too few voters answer; a retry may succeed
         ├── BeingRepaired       this replica is damaged or set aside
         ├── RepositoryIncomplete  its restore or import has not finished
         ├── VersionNotReached   this node did not reach the reader's version in time
         └── NotAMember          this node may not serve any repository now
 """
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from enum import Enum
 from typing import ClassVar
 
 from node.access.rules import Decision
-from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason, Sentence
 from node.protocol.model.table import Unreadable
@@ -300,6 +301,15 @@ class ReadUnavailable(ReadRefused):
     """Either a linearizable read found no majority in time, or this replica is set aside and serves
     no reads. In the first case, a read with ``local`` consistency would succeed, possibly with
     stale data."""
+
+
+class NoMajority(ReadUnavailable):
+    """Too few voters have answered. The read can succeed once ``needed`` of ``voters`` do."""
+
+    def __init__(self, message: str, voters: Collection[NodeId], needed: int) -> None:
+        super().__init__(message)
+        self.voters = voters
+        self.needed = needed
 
 
 class BeingRepaired(ReadUnavailable):

@@ -9,7 +9,6 @@ replies: promise, refused and vote. All other requests (``DirectRequest``) and t
 use direct HTTP, so reads and catch-up work while the broker is down.
 """
 
-from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Literal
@@ -43,9 +42,8 @@ from node.protocol.reports import OutpostReport, Progress
 from node.protocol.unset import UNSET, Struct, Unset, field
 
 INLINE_PACK_BYTES_MAX = 512 * 1024
-"""The size limit for a small pack with its index. A small pack is sent in the prepare and stored in
-the journal (O1). Voters download larger packs. Only the node that receives a push applies the
-limit."""
+"""The size limit for a small pack with its index. A small pack is kept in memory and stored in the
+journal (O1), so it needs no sync of its own. Only a tiny one travels inside the prepare."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
 """The size limit for small packs without ``Feature.LARGER_INLINE_PACKS``. Packs this tiny are
@@ -76,18 +74,6 @@ def inline_bytes_max(level: int) -> int:
         if Feature.LARGER_INLINE_PACKS.allowed_at(level)
         else TINY_PACK_BYTES_MAX
     )
-
-
-def for_one_message(packs: Iterable[InlinePack]) -> tuple[InlinePack, ...]:
-    """Returns the packs that fit into one message. The receiver downloads the other packs."""
-    chosen = []
-    left = INLINE_TOTAL_BYTES_MAX
-    for pack in packs:
-        size = len(pack.pack) + len(pack.index)
-        if size <= left:
-            chosen.append(pack)
-            left -= size
-    return tuple(chosen)
 
 
 class VoteKind(Enum):
@@ -406,6 +392,8 @@ class Staged:
     reason: str = ""
     copied_bytes: int = 0
     """For a fork, the size of the packs that had to be copied because they could not be linked."""
+    code: str | Unset = UNSET
+    """The code of ``reason``, if it has one. Older nodes drop it (U2)."""
 
 
 SUMMARY_PAGE = 256

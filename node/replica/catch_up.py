@@ -9,7 +9,7 @@ it is far behind, or if the missed history refers to packs that are gone.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, Collection, Iterator, Sequence
+from collections.abc import AsyncGenerator, Collection, Iterator, Mapping, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from typing import Protocol
@@ -40,8 +40,11 @@ PAGE_TIMEOUT_S = 5.0
 """The timeout for one page from one holder. Suspected peers are asked last."""
 
 NEXT_HOLDER_S = 0.25
-"""How long to wait for one holder before also asking the next one.
+"""How long to wait for one holder before checking that it is alive.
 A page normally takes milliseconds."""
+
+ALIVE_S = 0.5
+"""If that holder answers no ping within this time, the next one is asked too."""
 
 LEARN_BYTES_MAX = 64 * 1024**2
 """The maximum total size of the packs that are staged before their changes are committed.
@@ -362,9 +365,10 @@ async def staged_history(
 async def _pages(
     peers: Peers, question: History, holders: Sequence[NodeId], failures: list[str]
 ) -> AsyncGenerator[tuple[NodeId, HistoryPage], None]:
-    """Yields the holders' pages as they arrive. If a holder has no history or is slow, the next
-    holder is queried too. A slow holder may have frozen, and must not delay this node's vote on
-    another node's prepare."""
+    """Yields the holders' pages as they arrive. If a holder has no history or is silent, the
+    next holder is queried too. A frozen holder must not delay this node's vote on another node's
+    prepare. A holder that is merely slow is waited for, because a second page would only take its
+    share of a thin link."""
     left = list(holders)
     asked: dict[asyncio.Task[HistoryPage], NodeId] = {}
     try:
@@ -373,10 +377,7 @@ async def _pages(
                 holder = left.pop(0)
                 request = peers.request(holder, question, timeout_s=PAGE_TIMEOUT_S)
                 asked[asyncio.create_task(request)] = holder
-            done, _ = await asyncio.wait(
-                asked, timeout=NEXT_HOLDER_S if left else None, return_when=asyncio.FIRST_COMPLETED
-            )
-            for task in done:
+            for task in await _finished(peers, asked, last=not left):
                 holder = asked.pop(task)
                 try:
                     page = task.result()
@@ -389,6 +390,25 @@ async def _pages(
                     failures.append(f"{holder}: has no newer version")
     finally:
         await cancel_all(asked)
+
+
+async def _finished(
+    peers: Peers, asked: Mapping[asyncio.Task[HistoryPage], NodeId], *, last: bool
+) -> list[asyncio.Task[HistoryPage]]:
+    """Waits until a request has ended, and returns those that have. Unless the newest holder is the
+    ``last``, returns none if it is silent."""
+    first = asyncio.FIRST_COMPLETED
+    done, _ = await asyncio.wait(asked, timeout=None if last else NEXT_HOLDER_S, return_when=first)
+    if not done:
+        *_, holder = asked.values()
+        ping = asyncio.create_task(peers.answers_ping(holder, ALIVE_S))
+        try:
+            await asyncio.wait([*asked, ping], return_when=first)
+            if ping.done() and ping.result():
+                await asyncio.wait(asked, return_when=first)
+        finally:
+            await cancel_all([ping])
+    return [task for task in asked if task.done()]
 
 
 def _proved(

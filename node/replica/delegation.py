@@ -16,6 +16,7 @@ from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
 from node.config import Config
+from node.peers.outages import Patience
 from node.peers.peers import Peers
 from node.ports.errors import TransportError
 from node.ports.objects import ObjectStore
@@ -30,7 +31,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
-from node.protocol.repack import size_of
+from node.protocol.transit import carried
 from node.replica.parts import ClusterView, Storage
 
 PROBE_S = 1.0
@@ -41,9 +42,8 @@ DELEGATION_UPDATES_MAX = 100
 
 
 def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
-    """Whether the request is a push that may go to the owner of the round. Below level 5, it must
-    fit into one message together with its packs. From then on, the owner downloads large packs,
-    which are already on a quorum (O3)."""
+    """Whether the request is a push that may go to the owner of the round. Below level 5, its packs
+    must be small. The owner downloads those that it lacks; they are already on a quorum (O3)."""
     request = submitted.request
     levels = storage.journal.levels.current
     few_updates = request.update_count <= DELEGATION_UPDATES_MAX
@@ -98,7 +98,7 @@ async def delegate_to_voter(
             continue
 
         try:
-            reply = await _send(config, cluster.peers, peer, message)
+            reply = await _send_despite_outage(config, cluster.peers, peer, message, voters)
         except TransportError as error:
             unknown = refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN)
             return replace(unknown, sent=True)
@@ -114,13 +114,12 @@ async def delegate_to_voter(
 
 def _message(store: ObjectStore, register: Register, submitted: Submitted) -> Delegate:
     request = submitted.request
-    packs_fit = sum(map(size_of, request.packs)) <= INLINE_TOTAL_BYTES_MAX
     return Delegate(
         repository=register.repository,
         committed=register.position,
         kind=submitted.kind,
         request=request,
-        packs=store.inline(request.packs) if packs_fit else (),
+        packs=carried(store.inline(request.packs)),
         tries=submitted.tries,
         atomic=submitted.atomic,
         name=submitted.name,
@@ -138,6 +137,20 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
     limit_s = STAGE_S + timing.limit_s + usual_s
     async with peers.while_alive(peer, usual_s, limit_s):
         return await peers.request(peer, message, timeout_s=limit_s)
+
+
+async def _send_despite_outage(
+    config: Config, peers: Peers, peer: NodeId, message: Delegate, voters: VoterSet
+) -> Delegated:
+    """Sends the request to the same voter again if a short outage has cost its answer.
+    The voter gives a repeated message the same answer."""
+    with Patience():
+        while True:
+            try:
+                return await _send(config, peers, peer, message)
+            except TransportError:
+                if not await peers.outages.outlast(voters.nodes, voters.majority):
+                    raise
 
 
 def _next(

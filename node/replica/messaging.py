@@ -1,6 +1,6 @@
 """Completes, signs and sends the messages between one replica and the other voters.
 
-The state machine fills in only the fields that it decides. This module adds small packs to prepares
+The state machine fills in only the fields that it decides. This module adds tiny packs to prepares
 and timings to votes, and signs votes and decisions. In a promise, it records whether this node has
 the accepted change's objects. Messages are sent through ``peers/outbox.py``.
 
@@ -26,12 +26,12 @@ from node.protocol.messages import (
     TransportRequest,
     Vote,
     VoteKind,
-    for_one_message,
     refused,
 )
 from node.protocol.model.certificate import Certificate, SignedVote, Statement, StatementKind
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Ballot, Digest, NodeId, RepoId
+from node.protocol.transit import carried
 from node.replica.parts import Environment, Storage
 from node.replica.transactions.report import Report
 from node.replica.transfer.packs import Packs
@@ -99,7 +99,8 @@ class Messaging:
         if isinstance(message, Commit):
             self._peers.outbox.send_commit(to, message)
             return
-        if not self._repeats(to, message):
+        is_repeat = self._repeats(to, message)
+        if not is_repeat:
             self._report.prepares_sent[to] += isinstance(message, Prepare)
         elif not self._peers.may_repeat():
             log.debug(
@@ -108,6 +109,8 @@ class Messaging:
             return
         if isinstance(message, Prepare):
             message = self._complete(message)
+            if is_repeat:
+                message = replace(message, packs=carried(message.packs, repeat=True))
         self._peers.outbox.send(to, message, message.deadline_s)
 
     def keep_alive(self, effect: SendKeepalive) -> None:
@@ -121,7 +124,7 @@ class Messaging:
         return self._env.signer.verify(sender, reply.statement.encode(), reply.signature)
 
     def _complete(self, prepare: Prepare) -> Prepare:
-        """Add the small packs to a prepare, and list this node as a holder of all objects. All
+        """Add the tiny packs to a prepare, and list this node as a holder of all objects. All
         peers are sent the same ``Prepare`` instance, so that it is encoded only once."""
         original, completed = self._prepare
         if original is not prepare:
@@ -129,7 +132,7 @@ class Messaging:
             holders = (self._env.config.me, *prepare.holders)
             # A fork's packs are linked already.
             packs = () if forks else self._storage.store.inline(prepare.change.packs)
-            completed = replace(prepare, packs=for_one_message(packs), holders=holders)
+            completed = replace(prepare, packs=carried(packs), holders=holders)
             self._prepare = (prepare, completed)
         assert completed is not None
         return completed
@@ -201,8 +204,8 @@ class Messaging:
             self._post(number, refused(request.message, reason))
 
     async def _reply_promise(self, request: int, message: Promise, change: Change) -> None:
-        """Send a promise. It includes the accepted change's small packs, and says whether all its
-        objects are here (V1)."""
+        """Send a promise. It says whether all objects of the accepted change are here, and includes
+        its tiny packs while it is in doubt (V1)."""
         try:
             packs = await self._packs.small(change)
             not_stored = await self._storage.store.missing(change)
@@ -216,7 +219,8 @@ class Messaging:
             # Send the promise anyway, because another node may have the objects.
             self._post(request, message)
             return
-        along = () if change.requests[0].parent else for_one_message(packs.values())
+        is_wanted = change.base == message.committed and not change.requests[0].parent
+        along = carried(packs.values()) if is_wanted else ()
         self._post(request, replace(message, staged=not missing, packs=along))
 
     def _post(self, request: int, message: TransportReply) -> None:

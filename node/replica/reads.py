@@ -235,6 +235,7 @@ class _Linearizable(_Read):
                 if recent_enough and wall.holds(asked, replica.applied_register.voters):
                     return replica.applied_register
             if not self._left_s:
+                reader.check(replica)  # the majority may have gone since it answered
                 if wall.doubtful:
                     doubt = "a change in doubt is not settled yet"
                 else:

@@ -20,6 +20,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.fencing import Fence
 from node.peers.majority import VotersChanged
+from node.peers.outages import Retry
 from node.ports.errors import Busy, NodeError
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
 from node.replica.host import ReplicaHost
@@ -303,6 +304,15 @@ class NodeRouting:
             peers.heartbeats.check(node)
             if node not in peers.heartbeats.unanswering:
                 heard_at = clock.now()
+
+    def retry(self) -> Retry:
+        """Returns the state for the attempts to forward one request."""
+        return self._cluster.peers.outages.retry()
+
+    async def outlast(self, repository: RepoId) -> bool:
+        """Waits if most of the voters are unreachable. Returns whether they have returned."""
+        voters = self._locator.likely_voters(repository)
+        return await self._cluster.peers.outages.outlast(voters.nodes, voters.majority)
 
     def url(self, node: NodeId) -> str:
         return self._cluster.nodes.records[node].url

@@ -40,12 +40,18 @@ class Proved(msgspec.Struct, frozen=True, tag=True):
 
 class Command(msgspec.Struct, frozen=True, tag=True):
     """A command to run, sent with two sockets. The first socket carries the command's input and
-    output. The second returns the ``Exit`` message, and closes when the client disconnects."""
+    output. The second returns notices and the ``Exit``, and closes when the client disconnects."""
 
     line: str
     protocol: str
     """The value of ``GIT_PROTOCOL``, the only variable of the client's environment that reaches the
     node (S4)."""
+
+
+class Notice(msgspec.Struct, frozen=True, tag=True):
+    """A line for the standard error of a command that is still running."""
+
+    text: str
 
 
 class Exit(msgspec.Struct, frozen=True, tag=True):
@@ -65,7 +71,7 @@ class Broke(msgspec.Struct, frozen=True, tag=True):
     reason: str
 
 
-Packet = Offered | Known | Proved | Command | Exit | Goodbye | Broke
+Packet = Offered | Known | Proved | Command | Notice | Exit | Goodbye | Broke
 
 _DECODER = msgspec.msgpack.Decoder(Packet)
 

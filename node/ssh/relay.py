@@ -2,12 +2,13 @@
 
 import asyncio
 import socket
+from collections.abc import Awaitable
 from contextlib import suppress
 
 import asyncssh
 
 from node.ssh import ipc
-from node.ssh.ipc import TEXT_MAX, Command, Exit
+from node.ssh.ipc import TEXT_MAX, Command, Exit, Notice
 
 READ_BYTES = 256 * 1024
 ALL_BYTES = 2**30
@@ -39,16 +40,17 @@ async def relay(line: socket.socket, has_room: asyncio.Event, process: Process) 
         exits.setblocking(False)
 
         up = asyncio.create_task(_up(process, data))
-        down = asyncio.create_task(_down(process, data, exits, has_room))
+        status = asyncio.create_task(_status(process, exits))
+        down = asyncio.create_task(_down(process, data, status, has_room))
         closed = asyncio.create_task(process.wait_closed())
         await asyncio.wait((down, closed), return_when=asyncio.FIRST_COMPLETED)
         process.close()
         # Until the client has received all output, the node counts the command as running.
         await closed
 
-        for task in (up, down):
+        for task in (up, down, status):
             task.cancel()
-        for task in (up, down):
+        for task in (up, down, status):
             # Either side may disconnect at any moment. A signal from the client is treated as the
             # end of its input.
             with suppress(
@@ -73,7 +75,7 @@ async def _up(process: Process, data: socket.socket) -> None:
 
 
 async def _down(
-    process: Process, data: socket.socket, exits: socket.socket, has_room: asyncio.Event
+    process: Process, data: socket.socket, status: Awaitable[Exit], has_room: asyncio.Event
 ) -> None:
     loop = asyncio.get_running_loop()
     # No output is lost: a reset only means that the node left some input unread.
@@ -85,8 +87,17 @@ async def _down(
             # Yield to the loop, since the calls above never block if both sides are fast.
             await asyncio.sleep(0)
 
-    said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
-    ended = said if isinstance(said, Exit) else NODE_GONE
+    ended = await status
     if ended.errors:
         process.stderr.write(f"{ended.errors}\n".encode())
     process.exit(ended.code)
+
+
+async def _status(process: Process, exits: socket.socket) -> Exit:
+    """Shows the node's notices to the user, and returns the command's exit status."""
+    loop = asyncio.get_running_loop()
+    while True:
+        said = ipc.read(await loop.sock_recv(exits, ipc.BYTES_MAX))
+        if not isinstance(said, Notice):
+            return said if isinstance(said, Exit) else NODE_GONE
+        process.stderr.write(f"{said.text}\n".encode())

@@ -24,6 +24,7 @@ class Reason(Enum):
     OVERLOADED = "overloaded"
     DISK_FULL = "disk-full"
     RIGHTS_UNCONFIRMED = "rights-unconfirmed"
+    TRANSFER_FAILED = "transfer-failed"
 
     # Why a request, or one of its refs, was refused.
     NO_VOTER = "no-voter"

@@ -1,9 +1,10 @@
-"""Copies large packs to a quorum before their change is proposed, so that a slow transfer delays
-only its own push (O3).
+"""Copies all but tiny packs to a quorum before their change is proposed, so that a slow transfer
+delays only its own push (O3).
 
 The peers download from this node, so this node sees the progress of every transfer. A transfer
 never times out while it makes progress. No progress is visible while a peer checks a replacement
-pack (K2), so it gets extra time if it answers heartbeats.
+pack (K2), so it gets extra time if it answers heartbeats. After a short outage, a client's transfer
+resumes where it stopped.
 """
 
 import asyncio
@@ -13,11 +14,13 @@ from typing import Literal
 
 from node.common.tasks import cancel_all
 from node.ports.errors import TransportError
-from node.protocol.messages import Stage
+from node.protocol.messages import Stage, Staged
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import NodeId
-from node.protocol.model.reasons import Reason
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.reasons import Reason, from_code, reason_of
 from node.protocol.model.register import Register
+from node.protocol.transit import SLOWEST_BYTES_PER_S
 from node.protocol.unset import UNSET, Unset
 from node.replica.parts import ClusterView, Environment
 
@@ -33,6 +36,10 @@ REPACK_S = 300.0
 and a timeout would waste all its work."""
 REPACK_BYTES_PER_S = 1e5
 """That time grows by one second for this many bytes."""
+BUFFERED_BYTES_MAX = 2 * 1024**2
+"""Sockets and proxies may hold this much of a pack. This node does not see that part move."""
+SHARED_BYTES_PER_S = SLOWEST_BYTES_PER_S / 4
+"""The speed of a transfer that shares the slowest link with several others."""
 
 
 @dataclass(slots=True, eq=False)
@@ -73,7 +80,7 @@ class Distributor:
         part: Literal["piece", "rest"] | Unset = UNSET,
         copied: Callable[[int], None] = lambda size_bytes: None,
     ) -> str:
-        """Copy large packs to a quorum before the vote (O3). Return "" or an error message.
+        """Copy packs to a quorum before the vote (O3). Return "" or an error message.
         ``Stage`` explains the options. The ``copied`` callback is called with the number of bytes
         that each peer has copied."""
         message = Stage(
@@ -87,7 +94,24 @@ class Distributor:
             part=part,
         )
         voters = register.voters
-        quorum = self._nodes.quorum(register.repository, register.voters)
+        quorum = self._nodes.quorum(register.repository, voters)
+        retry = self._peers.outages.retry()
+        willing = set(voters.nodes)
+        while True:
+            problem = await self._on_quorum(voters, quorum, message, willing, progress, copied)
+            if not (problem and await retry.wait(willing, quorum)):
+                return problem
+
+    async def _on_quorum(
+        self,
+        voters: VoterSet,
+        quorum: int,
+        message: Stage,
+        willing: set[NodeId],
+        progress: Callable[[str], None],
+        copied: Callable[[int], None],
+    ) -> str:
+        """Makes one attempt. Removes from ``willing`` the voters that refuse the packs."""
         suspected = self._peers.suspected.intersection(voters.nodes)
         peers = [node for node in voters.others(self._config.me) if node not in suspected]
         own = int(self._config.me in voters.nodes)  # this node counts only if it is a voter (P15)
@@ -99,13 +123,15 @@ class Distributor:
                 "nothing was sent"
             )
 
-        size = sum(pack.size_bytes for pack in packs) / 1e6
+        size = sum(pack.size_bytes for pack in message.packs) / 1e6
         progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
         skipped = set(suspected)
 
         async def stage_on(peer: NodeId) -> str:
             problem = await self._stage_on(peer, message, copied)
             if problem:
+                if reason_of(problem) is not Reason.TRANSFER_FAILED:
+                    willing.discard(peer)
                 self._peers.declined(peer)
                 other = self._peers.take_recovered(skipped)
                 if other:
@@ -154,7 +180,7 @@ class Distributor:
         packs = message.packs
         size = sum(pack.size_bytes for pack in message.packs)
         stall_s = self._config.stage_stall_timeout_s + size / CHECKED_BYTES_PER_S
-        patience_s = stall_s
+        patience_s = stall_s + buffered_s(size)
         if message.replaces:
             patience_s += REPACK_S + size / REPACK_BYTES_PER_S
         heard_at = self._clock.now()
@@ -175,10 +201,12 @@ class Distributor:
                     break
                 idle_s = now - transfer.moved_at
                 if idle_s > patience_s + self._syncs_s(peer) or now - heard_at > stall_s:
-                    return f"{peer} staged nothing for {idle_s:.0f} s"
+                    return Reason.TRANSFER_FAILED.worded(
+                        f"{peer} staged nothing for {idle_s:.0f} s"
+                    )
             reply = asking.result()
         except TransportError as error:
-            return f"{peer} {error}"
+            return Reason.TRANSFER_FAILED.worded(f"{peer} {error}")
         finally:
             asking.cancel()
             await asyncio.gather(asking, return_exceptions=True)
@@ -187,4 +215,18 @@ class Distributor:
                 if not self._transfers[key]:
                     del self._transfers[key]
         copied(reply.copied_bytes)
-        return "" if reply.ok else f"{peer} could not stage: {reply.reason}"
+        return problem_in(reply, f"{peer} could not stage")
+
+
+def problem_in(reply: Staged, what: str) -> str:
+    """Returns the peer's reason after ``what``, with its code, or "" if the peer has succeeded."""
+    if reply.ok:
+        return ""
+    problem = f"{what}: {reply.reason}"
+    reason = from_code(reply.code)
+    return reason.worded(problem) if reason else problem
+
+
+def buffered_s(size_bytes: int) -> float:
+    """How long a transfer may seem to stand still while buffers drain into a thin link."""
+    return min(size_bytes, BUFFERED_BYTES_MAX) / SHARED_BYTES_PER_S

@@ -22,6 +22,7 @@ from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.reasons import Reason
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
@@ -201,7 +202,8 @@ class FileCopies:
         finally:
             if arriving is not None:
                 arriving.close()
-        return "; ".join(failures.values()) or "no other node is reachable"
+        said = "; ".join(failures.values()) or "no other node is reachable"
+        return Reason.TRANSFER_FAILED.worded(said)
 
     @property
     def _holders(self) -> list[NodeId]:

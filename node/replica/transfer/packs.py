@@ -1,23 +1,35 @@
 """Finds one repository's packs on this node, and downloads the missing ones (O1).
 
-Small packs come with messages or are in the journal. Large ones are downloaded from any node that
-has them, and verified by checksum. A failed transfer resumes from another node.
+Tiny packs come with messages, and small ones may be in the journal. All others are downloaded from
+any node that has them, and verified by checksum. A failed transfer resumes from another node.
 """
 
-from collections.abc import AsyncIterator, Callable, Iterable
+import asyncio
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable
+from contextlib import aclosing, nullcontext
+from functools import partial
+from weakref import WeakValueDictionary
 
+from node.common.tasks import cancel_all
 from node.config import Config
 from node.ports.errors import NodeError, PackRefused, TransportError
-from node.protocol.messages import Download, InlinePack
-from node.protocol.model.change import Change, Needs, PackRef
+from node.protocol.messages import Download, InlinePack, inline_bytes_max
+from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Digest, NodeId, RepoId
+from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
+from node.protocol.repack import size_of
 from node.replica.parts import ClusterView, Storage
 from node.replica.transfer.moves import Transfers
+
+Read = Callable[[bool, int], AsyncGenerator[bytes, None]]
+"""Streams a pack, or else its index, from an offset."""
 
 
 class PackUnavailable(NodeError):
     """No reachable node could provide a pack."""
+
+    usual_reason = Reason.TRANSFER_FAILED
 
 
 class Packs:
@@ -44,6 +56,8 @@ class Packs:
         self._collected = 0
         """The start version of the last garbage collection whose packs are known to be gone from
         the folder."""
+        self._downloading = WeakValueDictionary[Digest, asyncio.Lock]()
+        """A vote or a catch-up waits for a running download of its pack, and starts no other."""
 
     async def is_collected(self, on_disk: Register, committed: Callable[[], Register]) -> bool:
         """Whether all collected objects are now invisible to new git processes (K3).
@@ -75,10 +89,14 @@ class Packs:
         inline: tuple[InlinePack, ...] = (),
         *,
         source: RepoId | None = None,
+        to_memory: bool = False,
     ) -> str:
-        """Make these packs durable, or hold them in memory if they are small. Return "" or an error
-        message. If ``source`` is given, download them from that repository on the peers."""
-        along = {pack.sha256: pack for pack in inline}
+        """Make these packs durable, or hold them in memory if they are small and at hand. Return ""
+        or an error message. If ``source`` is given, download them from that repository on the
+        peers. With ``to_memory``, a small pack that is downloaded stays in memory too, because a
+        vote is about to write it to the journal."""
+        held = self._storage.store.inline(packs) if to_memory else ()
+        along = {pack.sha256: pack for pack in (*held, *inline)}
         try:
             for pack in packs:
                 if pack.sha256 in along:
@@ -95,9 +113,9 @@ class Packs:
                     peer for peer in self._voters() if peer not in self._cluster.peers.suspected
                 )
                 candidates = tuple(dict.fromkeys((*holders, *live)))
-                await self._download(others, candidates, source or self._repository)
+                await self._download(others, candidates, source or self._repository, to_memory)
         except NodeError as error:
-            return str(error) or type(error).__name__
+            return error.sentence or type(error).__name__
         return ""
 
     async def stage_change(
@@ -105,6 +123,8 @@ class Packs:
         change: Change | Needs,
         holders: tuple[NodeId, ...],
         inline: tuple[InlinePack, ...] = (),
+        *,
+        for_vote: bool = False,
     ) -> str:
         """Like ``stage``, for all packs of ``change``.
         The store then keeps them for that change (O4)."""
@@ -119,7 +139,8 @@ class Packs:
         wanted = tuple(dict.fromkeys((*along, *missing)))
         if not wanted:
             return ""
-        problem = await self.stage(wanted, holders, inline)
+        is_push = isinstance(change, Change) and change.kind is ChangeKind.UPDATE and not parent
+        problem = await self.stage(wanted, holders, inline, to_memory=for_vote and is_push)
         if problem:
             return problem
         missing = await self._storage.store.missing(change)
@@ -161,28 +182,37 @@ class Packs:
         return packs
 
     async def _download(
-        self, packs: tuple[PackRef, ...], holders: tuple[NodeId, ...], source: RepoId
+        self,
+        packs: tuple[PackRef, ...],
+        holders: tuple[NodeId, ...],
+        source: RepoId,
+        to_memory: bool,
     ) -> None:
         """Raises ``PackUnavailable`` if no holder provides a valid pack, and ``StorageError`` if
         storing a pack fails."""
+        store = self._storage.store
         others = [node for node in holders if node in self._cluster.peers.others]
+        small_bytes_max = inline_bytes_max(self._storage.journal.levels.current.active)
         for pack in packs:
-            await self._download_one(pack, others, source)
+            is_small = size_of(pack) <= small_bytes_max
+            keep = self._keep_in_memory if to_memory and is_small else store.stage_downloaded
+            lock = self._downloading.setdefault(pack.sha256, asyncio.Lock())
+            was_downloading = lock.locked()
+            async with lock if is_small else nullcontext():  # the store shares larger downloads
+                if not (was_downloading and store.inline([pack])):
+                    await self._download_one(pack, others, source, keep)
 
-    async def _download_one(self, pack: PackRef, holders: list[NodeId], source: RepoId) -> None:
+    async def _download_one(
+        self,
+        pack: PackRef,
+        holders: list[NodeId],
+        source: RepoId,
+        keep: Callable[[PackRef, Read], Awaitable[None]],
+    ) -> None:
         failures: list[str] = []
         for holder in holders:
-
-            def read(index: bool, offset: int, holder: NodeId = holder) -> AsyncIterator[bytes]:
-                message = Download(source, pack, index, offset)
-                chunks = self._cluster.peers.download(
-                    holder, message, stall_s=self._config.stage_stall_timeout_s
-                )
-                incoming = self._transfers.incoming.get(self._repository)
-                return self._transfers.throttled(incoming, chunks) if incoming else chunks
-
             try:
-                await self._storage.store.stage_downloaded(pack, read)
+                await keep(pack, partial(self._read, holder, source, pack))
             except (TransportError, PackRefused) as error:
                 failures.append(f"{holder}: {error}")
             else:
@@ -190,3 +220,26 @@ class Packs:
         raise PackUnavailable(
             f"{pack.name} cannot be downloaded ({'; '.join(failures) or 'not found on any node'})"
         )
+
+    def _read(
+        self, holder: NodeId, source: RepoId, pack: PackRef, index: bool, offset: int
+    ) -> AsyncGenerator[bytes, None]:
+        message = Download(source, pack, index, offset)
+        stall_s = self._config.stage_stall_timeout_s
+        chunks = self._cluster.peers.download(holder, message, stall_s=stall_s)
+        incoming = self._transfers.incoming.get(self._repository)
+        return self._transfers.throttled(incoming, chunks) if incoming else chunks
+
+    async def _keep_in_memory(self, pack: PackRef, read: Read) -> None:
+        """Downloads a small pack and its index side by side, which saves a round trip."""
+
+        async def whole(index: bool) -> bytes:
+            async with aclosing(read(index, 0)) as chunks:
+                return b"".join([chunk async for chunk in chunks])
+
+        reading_index = asyncio.create_task(whole(True))
+        try:
+            content = InlinePack(pack.sha256, await whole(False), await reading_index)
+        finally:
+            await cancel_all([reading_index])
+        await self._storage.store.stage_inline([(pack, content)])

@@ -53,7 +53,7 @@ class Staging:
         problem = "staging was interrupted"
         try:
             async with lock:
-                pack_problem = await self._packs.stage_change(change, holders, packs)
+                pack_problem = await self._packs.stage_change(change, holders, packs, for_vote=True)
                 problem = pack_problem or await self._files.for_vote(change, holders)
         except NodeError as error:
             problem = str(error) or type(error).__name__

@@ -10,7 +10,7 @@ A decision needs no other node, except in two cases:
   limit is ten queries per second, plus one per change.
 
 A client waits for the query like any read: while a majority is working, and at most for
-``Timing.limit_s``.
+``Timing.limit_s``. It also waits through a short outage, which makes no record valid for longer.
 
 If the query fails, the node answers "unknown" instead of refusing the client, because git forgets a
 password that was refused. It does the same if a credential's end lies between the earliest and the
@@ -22,6 +22,7 @@ from collections.abc import Container, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from datetime import datetime
+from functools import partial
 from itertools import islice
 from math import isinf
 from urllib.parse import quote, unquote
@@ -57,6 +58,7 @@ from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.repair.read_repair import ReadRepair
+from node.peers.outages import current_patience, no_alternative
 from node.ports.errors import AccessRefused, ListUnreadable, NodeError, ReadUnavailable
 from node.ports.list_index import IndexFolder
 from node.ports.system import StampFile
@@ -155,7 +157,8 @@ class Access:
         self._next: asyncio.Task[bool] | None = None
         self._failures = 0
         self._logged: set[str] = set()
-        self._failure = ""
+        self._failure: NodeError | None = None
+        """Why the last query failed."""
         self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the
         blob."""
@@ -337,15 +340,19 @@ class Access:
             return name
         listing = self._catalog.get(name.key)
         request = current()
+        patience = current_patience()
+        if patience:
+            patience.has_alternative = no_alternative
         outpost = listing.outpost_in(self._cluster.nodes.region) if listing else None
         if outpost is None:
             return name
-        forwarded = request is not None and not request.resolves_name
-        if not (
-            request.repository == outpost.id
-            if request and forwarded
-            else self._cluster.outposts.in_use(name.key, outpost)
-        ):
+        is_in_use = partial(self._cluster.outposts.in_use, name.key, outpost)
+        if request is not None and not request.resolves_name:
+            if request.repository != outpost.id:
+                return name
+        elif not is_in_use():
+            if patience:
+                patience.has_alternative = is_in_use
             return name
         if request is not None:
             request.outpost = outpost.region
@@ -559,12 +566,14 @@ class Access:
     async def probe(self) -> bool:
         """Like ``try_refresh``, for a caller that must answer promptly even if the voters are
         slow."""
-        return self.open or await self._confirm(QUERY_TIMEOUT_S)
+        return self.open or await self._confirm_once(QUERY_TIMEOUT_S)
 
     async def refresh(self) -> None:
         """Like ``try_refresh``, but also runs in an open cluster. Raises ``ReadUnavailable``."""
-        if not await self._shared_query():
-            raise ReadUnavailable(self._failure)
+        retry = self._cluster.peers.outages.retry()
+        while not await self._shared_query():
+            if not await retry.after(self._failure):
+                raise ReadUnavailable(str(self._failure))
 
     async def load(self, at_least: int = 0) -> None:
         """Loads the records that this node has applied. Raises ``NodeError``."""
@@ -577,13 +586,23 @@ class Access:
         self._catalog.loaded = True
 
     async def _confirm(self, limit_s: float | None = None) -> bool:
+        """Returns whether a new query has succeeded, if necessary after a short outage."""
+        now = self._env.clock.now
+        give_up_at = now() + (self._limit_s if limit_s is None else limit_s)
+        retry = self._cluster.peers.outages.retry()
+        while not await self._confirm_once(give_up_at - now()):
+            if now() >= give_up_at or not await retry.after(self._failure):
+                return False
+        return True
+
+    async def _confirm_once(self, limit_s: float) -> bool:
         """Waits for a new query. A read gives up on silence by itself, but this one may have to
         wait for an earlier query. If that query fails, the caller does not sit through the same
         silence again."""
         query = self._shared_query()
         failures = self._failures
         with suppress(TimeoutError):
-            async with asyncio.timeout(self._limit_s if limit_s is None else limit_s):
+            async with asyncio.timeout(limit_s):
                 while not (await asyncio.wait([query], timeout=QUERY_TIMEOUT_S))[0]:
                     if self._failures > failures:
                         return False
@@ -609,7 +628,7 @@ class Access:
                 register = await self._reader.linearizable(replica)
                 await self._apply(register)
             except NodeError as error:
-                self._failure = str(error)
+                self._failure = error.with_traceback(None)
                 self._failures += 1
                 if self._is_new("known"):
                     log.info("access rights not known", reason=str(error))

@@ -19,7 +19,7 @@ from node.service.disk import Disk
 REMEMBERED_MAX = 1024
 REMEMBERED_S = 2 * STAGE_S
 """How long an answer is cached for duplicate messages.
-A sender resends a message only right after a connection breaks."""
+A sender resends a message only right after a connection breaks, or after a short outage."""
 
 
 class DelegatedWrites:
@@ -46,14 +46,14 @@ class DelegatedWrites:
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first."""
         if message.in_round:
-            return await self._take_delegation(message, message.in_round)
+            return await self._take_delegation(sender, message, message.in_round)
         key = sender, message.request.txn
         if key not in self._answers:
             self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
             asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
         return await asyncio.shield(self._answers[key])
 
-    async def _take_delegation(self, message: Delegate, in_round: int) -> Delegated:
+    async def _take_delegation(self, sender: NodeId, message: Delegate, in_round: int) -> Delegated:
         """Submit a request whose sender believes that this node owns the round.
         The coordinator detects duplicates (C10)."""
         try:
@@ -63,7 +63,8 @@ class DelegatedWrites:
             problem = self._disk.refuses(message.repository, message.kind)
             if problem:
                 return Delegated(None, problem)
-            problem = await replica.packs.stage(message.request.packs, (), message.packs)
+            packs = message.request.packs
+            problem = await replica.packs.stage(packs, (sender,), message.packs, to_memory=True)
             if problem:
                 return Delegated(None, problem)
             outcome = await replica.submit(replace(self._submitted(message), in_round=in_round))
@@ -132,4 +133,4 @@ class DelegatedWrites:
             problem = await self._files.fetch(file, (sender,))
             if problem:
                 return problem
-        return await replica.packs.stage(request.packs, (sender,), message.packs)
+        return await replica.packs.stage(request.packs, (sender,), message.packs, to_memory=True)

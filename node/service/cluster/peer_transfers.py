@@ -20,6 +20,7 @@ from node.protocol.messages import (
     UploadPage,
 )
 from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.reasons import code_of
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.replica.parts import Storage
@@ -49,7 +50,8 @@ class PeerTransfers:
         if message.parent:
             await (await self.replicas.get(RepoId(message.parent))).write_out()
             wanted = await packs.link(wanted, RepoId(message.parent))
-        problem = await packs.stage(wanted, (*message.holders, sender))
+        is_push = not (message.parent or message.replaces or message.marked)
+        problem = await packs.stage(wanted, (*message.holders, sender), to_memory=is_push)
         if message.replaces and not problem:
             problem = await self.packing.check(sender, message)
         return Staged(
@@ -57,12 +59,13 @@ class PeerTransfers:
             not problem,
             problem,
             sum(map(size_of, wanted)) if message.parent else 0,
+            code_of(problem),
         )
 
     async def stage_file(self, sender: NodeId, message: StageFile) -> Staged:
         self.replicas.check()
         problem = self.disk.failed or await self.files.follow(sender, message)
-        return Staged(message.repository, not problem, problem)
+        return Staged(message.repository, not problem, problem, code=code_of(problem))
 
     async def uploads(self, prefix: str) -> UploadPage:
         return await in_bucket.named(self.config, self.storage, self.nodes, prefix)

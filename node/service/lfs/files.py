@@ -217,10 +217,10 @@ class LargeFileService:
         reservation = await self._quotas.reserve(register.repository, added_bytes)
         with reservation, self._storage.store.files.kept([file]):
             try:
+                obstacle = await self._relays.obstacle(register)
+                if obstacle:
+                    raise NoQuorum(obstacle)
                 async with self.limiter.turn(account):
-                    obstacle = self._relays.obstacle(register)
-                    if obstacle:
-                        raise NoQuorum(obstacle)
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:

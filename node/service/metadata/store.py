@@ -28,6 +28,7 @@ from node.protocol.model.metadata_refs import RELEASES_REF, STATUSES_PREFIX, TRE
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
+from node.protocol.transit import carried
 from node.replica.parts import Environment, Storage
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
@@ -316,6 +317,7 @@ class MetadataStore:
             inline_bytes = size_of(pack)
         else:
             await self._storage.store.stage_downloaded(pack, part)
+        if not carried([content]):
             problem = await self._distributor.on_peers(register, (pack,), lambda line: None)
             if problem:
                 return Outcome(

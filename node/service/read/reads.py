@@ -10,7 +10,7 @@ from enum import Enum
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.maintenance.repair.read_repair import ReadRepair
-from node.ports.errors import NodeError, ReadRefused, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import NodeError, NoMajority, ReadRefused, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import ORIGIN, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -104,7 +104,7 @@ class Reads:
 
         Raises:
             RepositoryAbsent, Busy.
-            ReadUnavailable: at once, if a read of this consistency would certainly be refused.
+            ReadUnavailable: if a read of this consistency would certainly be refused.
         """
         return await self._confirmed(
             name, consistency, lambda: self._check_exists(name, consistency, client)
@@ -190,6 +190,18 @@ class Reads:
             raise
 
     async def _patiently(
+        self, name: RepositoryName, read: Callable[[], Awaitable[Register]]
+    ) -> Register:
+        """Reads again after a short outage."""
+        retry = self._peers.outages.retry()
+        while True:
+            try:
+                return await self._despite_repair(name, read)
+            except NoMajority as error:
+                if not await retry.after(error):
+                    raise
+
+    async def _despite_repair(
         self, name: RepositoryName, read: Callable[[], Awaitable[Register]]
     ) -> Register:
         """If this replica is set aside for a repair, waits for the repair and reads again."""

@@ -11,6 +11,8 @@ import asyncio
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 
+from node.peers.outages import current_patience
+
 
 class ClientLeft(Exception):
     """The client has left, and nothing was written.
@@ -28,7 +30,8 @@ class ClientWait:
     @property
     def what(self) -> str:
         """A phrase such as "the vote of node-2"."""
-        return self._what()
+        patience = current_patience()
+        return patience.awaited if patience and patience.awaited else self._what()
 
     def leave(self) -> None:
         """Reports that the client has left."""

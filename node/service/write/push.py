@@ -8,7 +8,7 @@ independent of HTTP.
     reserve    its pack fits into the quotas                                ``quotas.py``
     complete   during a GC, add needed objects that no ref reaches (K3)     ``completion.py``
     point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
-    submit     copy large packs to a quorum (O3), let the coordinator decide
+    submit     copy the pack to a quorum (O3), let the coordinator decide
 
 The modules for ``receive``, ``examine`` and ``complete`` are in ``storage/git/receive``.
 
@@ -48,6 +48,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
+from node.protocol.transit import carried
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
@@ -440,10 +441,11 @@ class Pushes:
     async def _stage(
         self, push: _Push, quarantine: Quarantine, write: WriteRequest
     ) -> Outcome | None:
-        """Stages the packs on this node, and the large ones on a quorum (O3).
+        """Stages the packs on this node, and on a quorum those that the prepare cannot carry (O3).
         Returns a refusal, or ``None``."""
         small = {pack.sha256: pack for pack in quarantine.inline}
-        large = tuple(pack for pack in quarantine.packs if pack.sha256 not in small)
+        tiny = {pack.sha256 for pack in carried(quarantine.inline)}
+        large = tuple(pack for pack in quarantine.packs if pack.sha256 not in tiny)
         if large:
             rejection = await self._writes.stale(write)
             if rejection:
@@ -451,13 +453,16 @@ class Pushes:
 
         with write.wait.on("this node's disk"):
             await quarantine.promote()
-        inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack not in large]
+        inline = [(pack, small[pack.sha256]) for pack in quarantine.packs if pack.sha256 in small]
         await self._storage.store.stage_inline(inline, own=True)
 
         if large:
             register = (await self._replicas.get(write.name.key)).register
+            # A small pack is usually copied too quickly to be worth a message.
+            is_small = len(inline) == len(quarantine.packs)
+            progress = (lambda line: None) if is_small else push.request.progress
             async with write.wait.interruptible("other nodes to copy its pack"):
-                problem = await self._distributor.on_peers(register, large, push.request.progress)
+                problem = await self._distributor.on_peers(register, large, progress)
             if problem:
                 return self._aborted(push, problem)
         return None

@@ -6,7 +6,9 @@ revocation. It runs in a task, which is started only if the request is still wai
 """
 
 import asyncio
+from collections.abc import Callable, Coroutine
 from functools import partial
+from typing import Any
 
 from node.common.tasks import cancel_all
 from node.ports.errors import NodeError
@@ -22,7 +24,14 @@ RECHECK_S = 1.0
 class QueuedWrite:
     """One submission of a write."""
 
-    def __init__(self, replica: ReplicaHost, write: WriteRequest) -> None:
+    def __init__(
+        self,
+        replica: ReplicaHost,
+        write: WriteRequest,
+        meanwhile: Callable[[], Coroutine[Any, Any, None]],
+    ) -> None:
+        """``meanwhile`` runs beside the checks."""
+        self._meanwhile = meanwhile
         self._replica = replica
         self._write = write
         self._withdraw = partial(replica.withdraw, write.request.txn)
@@ -57,6 +66,7 @@ class QueuedWrite:
 
     def _start_rechecks(self) -> None:
         self._rechecks.append(asyncio.create_task(self._recheck()))
+        self._rechecks.append(asyncio.create_task(self._meanwhile()))
 
     async def _recheck(self) -> None:
         """A check that has to wait may end in a refusal, so the request must not be proposed

@@ -7,11 +7,12 @@ repairs the damage or catches up, and checks the push again. A push that passes 
 time causes no request to a peer.
 """
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 
 import structlog
 
 from node.maintenance.repair.read_repair import ReadRepair
+from node.peers.outages import current_patience
 from node.ports.errors import Busy, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -79,15 +80,15 @@ class Revalidation:
         if self._register.exists:
             damaged = await self._read_repair.failed(self._register, refusal, self._repairs)
         self._repairs = self._read_repair.repair_number(self._name.key)
-        return damaged or await self.moved()
+        return damaged or await self.moved(needed=True)
 
-    async def moved(self) -> bool:
+    async def moved(self, *, needed: bool = False) -> bool:
         """Catches up. Returns whether this node's version has advanced since the previous call, or
-        since the push began."""
+        since the push began. Only a catch-up that the push has ``needed`` waits out an outage."""
         before = self._position
         # If the repository was deleted meanwhile, the first refusal stands.
         with suppress(RepositoryAbsent), self._wait.on("the newest refs"):
-            await self._catch_up()
+            await self._catch_up(needed)
         if self._position != before:
             log.info(
                 "caught up for a push",
@@ -97,9 +98,12 @@ class Revalidation:
             )
         return self._position != before
 
-    async def _catch_up(self) -> None:
+    async def _catch_up(self, needed: bool) -> None:
+        patience = current_patience()
+        may_wait = needed and patience is not None and not patience.exhausted
+        limit = nullcontext() if may_wait else self._reads.unless_silent(self._name, self._silent_s)
         try:
-            async with self._reads.unless_silent(self._name, self._silent_s):
+            async with limit:
                 register = await self._reads.read(self._name, Consistency.LINEARIZABLE)
                 self._position = register.position
             self._uncompared = ""

@@ -16,6 +16,7 @@ from node.maintenance.housekeeping.gc_roots import oldest_kept, with_root
 from node.maintenance.housekeeping.lfs_gc import dropping_orphans
 from node.maintenance.repair.read_repair import ReadRepair
 from node.peers.majority import VotersChanged
+from node.peers.outages import Retry
 from node.ports.errors import (
     AccessRefused,
     Busy,
@@ -41,6 +42,7 @@ from node.protocol.model.register import Register
 from node.protocol.model.released_text import with_causes
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_delegate
+from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
@@ -352,13 +354,19 @@ class Writes:
         if not replica.votes or (confirmed and quorum <= voters.majority):
             return ""
 
-        refusal = self._cluster.peers.missing_quorum(voters.nodes, quorum)
-        if refusal or confirmed:
-            return refusal
+        retry = self._cluster.peers.outages.retry()
+        while True:
+            refusal = self._cluster.peers.missing_quorum(voters.nodes, quorum)
+            if not (refusal or confirmed):
+                refusal = await self._unanswered(name, replica)
+            if not (refusal and await retry.wait(voters.nodes, quorum)):
+                return refusal
 
+    async def _unanswered(self, name: RepositoryName, replica: ReplicaHost) -> str:
+        """Queries the voters, and returns a refusal unless a majority answers."""
         try:
             with suppress(VotersChanged):
-                await self._cluster.majority.answers(voters, replica.status())
+                await self._cluster.majority.answers(replica.voters, replica.status())
         except ReadUnavailable as error:
             return await self.unreachable_quorum(name, error)
         return ""
@@ -376,17 +384,26 @@ class Writes:
         This is the only place that resubmits. It does so if the coordinator has rejected the
         request because its checks are outdated: by a new name or state of the repository (N5), or
         by a garbage collection (K3). It also does so after withdrawing a request whose rights had
-        to be confirmed again. All submissions share one time limit."""
+        to be confirmed again, and after a short outage (C8). All submissions share one time
+        limit."""
         began_at = self._env.clock.now()
+        retry = self._cluster.peers.outages.retry()
+        checks_left = SUBMISSIONS_MAX - 1
         outcome = await self._submit_once(write, began_at, first=True)
-        for _ in range(SUBMISSIONS_MAX - 1):
+        while True:
             needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
             gc_began = outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED
             revalidate = write.revalidate
-            if needs_admission and write.admit is not always:
+            if await self._outlast(write, outcome, retry, began_at):
+                write = await self._with_next_txn(write, outcome)
+            elif not checks_left:
+                break
+            elif needs_admission and write.admit is not always:
+                checks_left -= 1
                 write = await self._with_next_txn(write, outcome)
                 await self._cluster.catalog.refresh()
             elif gc_began and revalidate:
+                checks_left -= 1
                 write = await self._with_next_txn(write, outcome)
                 revalidated = await revalidate(write.request.txn)
                 if isinstance(revalidated, Outcome):
@@ -401,10 +418,30 @@ class Writes:
         causes = self._cluster.peers.suspicion_causes()
         return replace(outcome, reason=with_causes(outcome.reason, causes))
 
+    async def _outlast(
+        self, write: WriteRequest, outcome: Outcome, retry: Retry, began_at: float
+    ) -> bool:
+        """Waits for the voters if the write was aborted because they were silent.
+        Returns whether to submit it again."""
+        timed_out = outcome.code in (Reason.NO_QUORUM, Reason.WAITED_TOO_LONG)
+        has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
+        if not (outcome.kind is OutcomeKind.ABORTED and timed_out and has_time):
+            return False
+
+        repository = write.name.key
+        replica = await self._replicas.get(repository)
+        voters = replica.voters
+        if not (replica.votes or replica.has_copy):
+            voters = self._cluster.locator.likely_voters(repository)
+        quorum = self._cluster.nodes.quorum(repository, voters)
+        refusing = {each.node for each in outcome.votes if each.vote == "refused"}
+        async with write.wait.interruptible("a quorum"):
+            return await retry.wait(set(voters.nodes) - refusing, quorum)
+
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
         """Gives a resubmission a new ID, unless a client may look up the present one. In that case
-        the rejection is removed from the record, and the request continues with its rejected
-        attempt, which was never proposed (C6)."""
+        the rejection is removed from the record. The request continues with its rejected attempt
+        if that was never proposed, and otherwise with the next (C6)."""
         txn = write.request.txn
         write = replace(write, watch=None)
         if not write.keeps_txn:
@@ -413,8 +450,8 @@ class Writes:
 
         unknown = Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False)
         await self.amend(txn, unknown)
-        attempt = rejection.txn.partition(".")[2]
-        return replace(write, tries=int(attempt or 1))
+        attempt = int(rejection.txn.partition(".")[2] or 1)
+        return replace(write, tries=attempt + 1 if rejection.sent else attempt)
 
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
         """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and
@@ -427,6 +464,19 @@ class Writes:
         problem = await self._refusal(write)
         if problem:
             return problem
+
+        outages = self._cluster.peers.outages
+        replica = await self._replicas.get(name.key)
+        voters = replica.voters.nodes
+        quorum = self._cluster.nodes.quorum(name.key, replica.voters)
+        if replica.votes and outages.lacks(voters, quorum):
+            async with write.wait.interruptible("a quorum"):
+                await outages.outlast(voters, quorum)
+
+        async def leave_slot_in_outage() -> None:
+            """A write that waits for missing voters must not delay other repositories."""
+            await outages.until_lacking(voters, quorum)
+            await slot.aclose()
 
         turn = self.limiter.turn(name.key, client_of(write.request.actor), clock.now() - began_at)
         async with AsyncExitStack() as slot:
@@ -442,7 +492,7 @@ class Writes:
                 # taken for its own.
                 if first and may_delegate(self._storage, name.key, submitted):
                     submitted = replace(submitted, may_delegate=True)
-                return await QueuedWrite(replica, write).submit(submitted)
+                return await QueuedWrite(replica, write, leave_slot_in_outage).submit(submitted)
             except RepositoryAbsent:
                 reason = Reason.REPOSITORY_ABSENT.sentence()
                 return Outcome(OutcomeKind.REJECTED, txn, reason=reason, sent=False)

@@ -1,4 +1,4 @@
-"""The size limit for packs sent inline with a prepare message depends on the cluster level (O1).
+"""The size limit for packs that voters keep in their journal depends on the cluster level (O1).
 These tests run real git."""
 
 import os
@@ -8,16 +8,12 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
-    InlinePack,
-    Prepare,
-    Stage,
-    for_one_message,
     inline_bytes_max,
 )
-from node.protocol.model.ids import ZERO_OID, Digest
+from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import A, push_to
+from tests.support.in_process.runtime import A, B, push_to
 from tests.support.values.git import (
     LARGE_BYTES,
     MAIN,
@@ -43,31 +39,14 @@ def test_the_inline_pack_limit_rises_at_cluster_level_3() -> None:
     assert INLINE_PACK_BYTES_MAX <= INLINE_TOTAL_BYTES_MAX
 
 
-def test_a_message_omits_the_packs_that_would_make_it_too_large() -> None:
-    sizes = (INLINE_TOTAL_BYTES_MAX - 10, 11, 9)
-    first, second, third = (InlinePack(Digest(str(size)), bytes(size), b"i") for size in sizes)
-    assert for_one_message([first, second, third]) == (first,)
-    assert for_one_message([second, third, first]) == (second, third)
-
-
-async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: Path) -> None:
+async def test_a_completed_thin_pack_needs_no_files_only_from_level_3(tmp_path: Path) -> None:
     async with at_level_1(disks=tmp_path) as cluster:
         await cluster.create()
         tip = None
-        carried = set()
-        staged = set()
-        deliver = cluster.network.rule
 
-        def note(sender, to, message):
-            if isinstance(message, Prepare | Stage):
-                (carried if isinstance(message, Prepare) else staged).update(
-                    pack.sha256 for pack in message.packs
-                )
-            return deliver(sender, to, message)
-
-        async def route_of(file, base=None):
+        async def place_of(file, base=None):
             """Pushes the file, as a delta if it extends ``base``.
-            Returns how the pack reached the voters."""
+            Returns where another voter keeps the pack until it is written out."""
             nonlocal tip
             root = tree((b"100644", b"file", file))
             new = commit(root, *([tip] if tip else []))
@@ -88,25 +67,21 @@ async def test_a_completed_thin_pack_is_sent_inline_only_from_level_3(tmp_path: 
             tip = new
             outcome = await push_to(cluster[A].service, NAME, [command], pack)
             assert outcome.kind is OutcomeKind.COMMITTED, outcome
-            sha256 = (await cluster.read(A)).needs(0).packs[-1].sha256
-            return [
-                route
-                for route, packs in (("prepare", carried), ("stage", staged))
-                if sha256 in packs
-            ]
+            stored = (await cluster.read(B)).needs(0).packs[-1]
+            return "memory" if cluster[B].store.inline([stored]) else "files"
 
-        cluster.network.rule = note
         first = blob(os.urandom(MEDIUM_BYTES))
         second = blob(first.content + b"a")
         third = blob(first.content + b"b")
-        assert await route_of(first) == ["stage"]
-        assert await route_of(second, first) == ["stage"]
+        assert await place_of(first) == "files"
+        assert await place_of(second, first) == "files"
 
         await cluster[A].service.upgrade.finalize(3)
-        await until(lambda: cluster[A].journal.levels.current.active == 3, 30, 0.02)
-        assert await route_of(third, first) == ["prepare"]
-        assert await route_of(blob(os.urandom(MEDIUM_BYTES))) == ["prepare"]
-        assert await route_of(blob(os.urandom(LARGE_BYTES))) == ["stage"]
+        levels = [box.journal.levels for box in cluster.boxes.values()]
+        await until(lambda: all(each.current.active == 3 for each in levels), 30, 0.02)
+        assert await place_of(third, first) == "memory"
+        assert await place_of(blob(os.urandom(MEDIUM_BYTES))) == "memory"
+        assert await place_of(blob(os.urandom(LARGE_BYTES))) == "files"
         for node in cluster.nodes:
             await cluster.read(node)
             assert await (await cluster[node].replica()).write_out(timeout_s=60, patient=True)

@@ -456,6 +456,7 @@ class Cluster:
         # A repack caused by an earlier test could trigger a later test's fault point.
         given["GITQUORUM_JOIN_PACKS"] = "0"
         given["GITQUORUM_TRASH_DAYS"] = "0"  # tests expect a deletion to free the disk
+        given["GITQUORUM_OUTAGE_WAIT_S"] = "0"  # a test of a refusal should not wait for it
         environment = {**kept, **given, **self.settings, **(env or {})}
         return run_gitquorum(
             ["-C", str(self.home), *arguments], environment, self.folder, timeout_s, ok

@@ -343,8 +343,9 @@ class InProcessCluster:
             Member(id=node, url=f"http://127.0.0.1:{port}", public_keys=public[node])
             for port, node in enumerate(nodes, 3001)
         )
-        # A voter's thread may stall.
-        self._settings = {"prepare_timeout_s": 10.0, **settings} if disks else settings
+        # A voter's thread may stall, and a test of a refusal should not wait out an outage.
+        on_real_time = {"prepare_timeout_s": 10.0, "outage_wait_s": 0}
+        self._settings = {**on_real_time, **settings} if disks else settings
         self.added: dict[NodeId, Member] = {}
         self.boxes = {node: Box(self, node) for node in nodes}
 
