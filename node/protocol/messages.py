@@ -116,6 +116,7 @@ class Promise:
     ballot: Ballot
     incarnation: int
     accepted: Accepted | None
+    """It is omitted if its base is below ``committed`` (V1)."""
     committed: Position
     staged: bool
     """Whether this voter has the objects of the accepted change."""

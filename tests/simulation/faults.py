@@ -7,7 +7,7 @@ reach states that random schedules seldom reach: many take-overs at once, aborts
 by late messages, or a change that only one voter accepted before the coordinator died.
 """
 
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 
 from node.protocol.recovery.snapshot import FAR
@@ -60,6 +60,10 @@ class Fault(Enum):
     """A message overtakes an earlier message between the same two nodes."""
     CUT = "partition both ways"
     ONE_WAY = "partition one way"
+    OUTAGE = "short outage"
+    """One node's link, or every link, is down for up to 2 s of every 5 s."""
+    THIN = "thin link"
+    """A message waits for the bytes that were sent before it."""
     BROKER = "broker restart"
     """The broker loses all unconfirmed messages. Publishers wait until the broker is back."""
     REDELIVERY = "redelivery"
@@ -169,6 +173,10 @@ class Profile:
     slow_s: tuple[float, ...] = ()
     """How long each sync of a slow disk takes."""
     stalls: tuple[int, ...] = ()
+    bits_per_s: tuple[float, ...] = ()
+    """The bandwidth of each node. If the tuple is empty, it is unlimited."""
+    outages: tuple[int, ...] = ()
+    """How many short outages follow each other."""
     bounded: int = 0
     """How often a series of bounded reads goes to one node, usually a non-voter.
     One of its two clocks may fail meanwhile."""
@@ -351,3 +359,22 @@ SLOW = Profile(
 )
 """Much is slow, and little fails, so almost no refusal is justified.
 One schedule in ten uses this profile."""
+
+_HEALTHY = replace(
+    SLOW, slow_s=(), stalls=(), pauses=_NONE, crashes=_NONE, network_s=(0.002, 0.02), far=(FAR,)
+)
+THIN = replace(
+    _HEALTHY,
+    name="thin",
+    faults_s=4.0,
+    bits_per_s=(2e6, 2e6, 5e6, 2e7),
+    pushes=(0, 0),
+    **dict.fromkeys(("rivals", "double", "joins", "sweeps"), _NONE),
+)
+"""Large pushes cross thin links, and nothing fails. One schedule in twenty uses this profile."""
+
+OUTAGES = replace(_HEALTHY, name="outages", faults_s=14.0, outages=(1, 3, 3))
+"""Links are down for moments, and nothing else fails. One schedule in twenty uses this profile."""
+
+GENTLE = (SLOW, THIN, OUTAGES)
+"""The profiles with few faults. Their clusters send keepalives, and use the real time limit."""

@@ -26,13 +26,15 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.recovery.epochs import MemberRecord, MemberState
 from node.protocol.timing import Timing
-from tests.simulation.faults import PROFILES, SLOW, Fault, Profile
+from tests.simulation.faults import GENTLE, OUTAGES, PROFILES, SLOW, THIN, Fault, Profile
 from tests.simulation.moves import Moves
+from tests.simulation.networks import OUTAGE_S, Outages, ThinLinks
 from tests.simulation.random_conditions import RandomConditions
 from tests.simulation.scenarios.cluster_node import Node
 from tests.simulation.scenarios.conditions import Occasion
 from tests.simulation.scenarios.disk import Disk, new_epoch
 from tests.simulation.scenarios.invariants import Broken
+from tests.simulation.scenarios.links import Links
 from tests.simulation.scenarios.simulator import Simulator
 from tests.simulation.scenarios.values import FILES, REPOSITORY, creation, file, pack, update
 
@@ -41,13 +43,16 @@ CALM_S = 20.0
 
 LIMIT_S = 6.0
 """How long a request may wait in all.
-Only the schedules with slow disks use the real limit, which is far longer."""
+Only the gentle profiles use the real limit, which is far longer."""
 
 HANDOVER_SEEDS = 10**9
 """Seeds from this value upward select only fault profiles that include handovers."""
 
 REGION_SEEDS = 2 * 10**9
 """Seeds from this value upward select the fault profile that includes read replicas."""
+
+GENTLE_SEEDS = {7: SLOW, 17: SLOW, 13: THIN, 19: OUTAGES}
+"""The profiles that a seed selects by its remainder modulo 20."""
 
 Log = Callable[[float, NodeId, str], None]
 
@@ -73,8 +78,8 @@ class Schedule:
             profiles = tuple(profile for profile in PROFILES if profile.bounded)
         elif seed >= HANDOVER_SEEDS:
             profiles = tuple(profile for profile in PROFILES if profile.handovers)
-        elif delegations and profiles is PROFILES and seed % 10 == 7:
-            profiles = (SLOW,)
+        elif delegations and profiles is PROFILES and seed % 20 in GENTLE_SEEDS:
+            profiles = (GENTLE_SEEDS[seed % 20],)
         self.profile = profile = rng.choices(
             profiles, tuple(profile.weight or len(profiles) == 1 for profile in profiles)
         )[0]
@@ -87,7 +92,9 @@ class Schedule:
         losses = rng.choice(profile.amnesia)
         # turn_s=0 makes nodes preempt each other more often (C7).
         timing = Timing(turn_s=0.0) if seed % 3 == 0 else Timing()
-        timing = timing if profile.slow_s else replace(timing, limit_s=LIMIT_S)
+        timing = timing if profile in GENTLE else replace(timing, limit_s=LIMIT_S)
+        if profile.outages:
+            timing = replace(timing, outage_s=OUTAGE_S)
         self.sim = self.conditions.sim = Simulator(
             size,
             self.conditions,
@@ -100,7 +107,7 @@ class Schedule:
         )
         self._crowd_rng = Random(f"crowds {seed}")
         self.sim.delegations = delegations and self._crowd_rng.random() < 0.7
-        self.sim.keepalives = bool(profile.slow_s) or (delegations and seed % 4 > 0)
+        self.sim.keepalives = profile in GENTLE or (delegations and seed % 4 > 0)
         self._losses = losses
         self._snapshots: dict[NodeId, Disk] = {}
         self._names = self.sim.members.nodes
@@ -126,6 +133,7 @@ class Schedule:
         if losses:
             faults[Fault.HANDOVER_LOSS] = self._lose_disk
         self._moves = Moves(rng, self.sim, self.conditions, self._begin, faults)
+        self._network: ThinLinks | Outages | None = None
 
     def run(self) -> Counter[str]:
         try:
@@ -151,6 +159,8 @@ class Schedule:
         self.sim.run(self.profile.faults_s)
         rng = self._rng
         sim = self.sim
+        while sim.links and sim.now < sim.timing.limit_s and self._transfers(sim.links):
+            sim.run(sim.now + 0.5)
         # While a node has lost data, no other node may fail.
         lost = any(self._in_amnesia(name) for name in self._names)
         dead = []
@@ -163,6 +173,8 @@ class Schedule:
         self._end_faults([])
         self._finish_writes()
         self._check_answers()
+        if self._network:
+            self._network.check(self._submitted)
         for name in sim.invariants.reference.voters.nodes:
             sim.invariants.kept(name, sim.nodes[name].disk)
         return Counter(
@@ -170,6 +182,10 @@ class Schedule:
             for outcomes in sim.invariants.outcomes.values()
             for outcome in outcomes
         )
+
+    def _transfers(self, links: Links) -> bool:
+        """Whether a push is still on its way over the thin links."""
+        return links.busy or any(node.coordinator.busy for node in self.sim.nodes.values())
 
     # ------------------------------------------------------------ the plan
 
@@ -230,6 +246,13 @@ class Schedule:
             conditions.recording = self.sim.forgers = True
             for _ in range(intrusions * 4):
                 self.sim.after(rng.uniform(0, profile.faults_s + 3.0), conditions.intrude, self.sim)
+        if profile.bits_per_s:
+            self._network = ThinLinks(rng, self.sim, conditions, self._begin)
+            self._network.plan(rng.choice(profile.bits_per_s), profile.faults_s)
+            return
+        if profile.outages:
+            self._network = Outages(rng, self.sim, conditions, self._push)
+            self._network.plan(rng.choice(profile.outages))
         if self.sim.delegations:
             self._plan_crowd()
         if profile.slow_s:
@@ -782,7 +805,9 @@ class Schedule:
             longest_s = max(
                 later - earlier for earlier, later in pairwise((submitted_at, *active_at, at))
             )
-            if name not in self._strained and longest_s > timing.prepare_s + timing.abort_s + 0.2:
+            # A node hears nothing while its bytes are in transit.
+            excused = name in self._strained or self.sim.links
+            if not excused and longest_s > timing.prepare_s + timing.doubt_s + 0.2:
                 raise Broken(
                     f"{txn} waited {longest_s:.3f} s for its first answer, "
                     "and nothing happened meanwhile"

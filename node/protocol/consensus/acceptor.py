@@ -65,6 +65,13 @@ class AcceptorRecord:
             return None
         return self.accepted.change
 
+    @property
+    def unsettled(self) -> Accepted | None:
+        """The accepted record, unless a later committed version has settled it (P5)."""
+        if self.accepted is None or self.accepted.base.version < self.committed.version:
+            return None
+        return self.accepted
+
     def at(self, committed: Position) -> "AcceptorRecord":
         """Returns a copy of this record with a new committed position.
         The commit may not be in the journal yet (J1)."""

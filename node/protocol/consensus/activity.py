@@ -1,15 +1,29 @@
 """Tells a slow round from a silent one, by the keepalives that its coordinator and its voters
-exchange (C14).
+exchange (C14), and by the time that a large message needs on a thin link (C16).
 
 Everything here affects only liveness. A keepalive proves nothing, and any of them may be lost.
 """
 
 import math
-from collections.abc import Container
+from collections.abc import Container, Iterable
+from dataclasses import dataclass
 
 from node.protocol.consensus.reach import Reach
+from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import NodeId
 from node.protocol.timing import Timing
+from node.protocol.transit import transit_s
+
+BACKOFF_MAX = 8
+"""The longest wait before a large request is repeated, as a multiple of its transit time."""
+
+
+@dataclass(slots=True)
+class _Copy:
+    """The latest copy of a large request that one voter was sent."""
+
+    sent_at: float
+    allowed_s: float
 
 
 class Activity:
@@ -30,24 +44,54 @@ class Activity:
         """How long the latest promise or vote took."""
         self._working: dict[NodeId, float] = {}
         """When each voter last reported that it was working on this node's ballot."""
+        self._transit_s = 0.0
+        self._copies: dict[NodeId, _Copy] = {}
         self._rival: NodeId | None = None
         self._rival_at = -math.inf
 
     # ------------------------------------------------------------ this node's ballot
 
-    def begin(self, now: float, extra_s: float = 0.0) -> None:
-        """Starts to watch a new ballot. The voters count as working for the first ``extra_s``.
+    def begin(self, now: float, change: Change | None = None, extra_s: float = 0.0) -> None:
+        """Starts to watch a new ballot, whose requests or replies hold ``change``.
+        The voters count as working for its transit time, plus ``extra_s``.
 
         Distant voters get one more interval before the first keepalive. Otherwise a round trip
         alone would make every round look slow, and the node that takes the next push would not
         claim early (C13). Any later, the keepalive would miss the shortest waits of rivals and
         voters (C7, C11)."""
-        self._excused_at = now + extra_s if extra_s else -math.inf
+        self._transit_s = self.transit_s(change)
+        self._copies = {}
+        excused_s = self._transit_s + extra_s
+        self._excused_at = now + excused_s if excused_s else -math.inf
         self._began_at = now
         self._answered_at = now
         interval_s = self._timing.keepalive_s
         self.keepalive_at = now + interval_s + min(self.delay_s, interval_s)
         self._working = {}
+
+    def transit_s(self, work: Change | Request | None) -> float:
+        """How long a message with ``work`` may need, if all peers share this node's link."""
+        return transit_s(work, len(self._reach.voters.nodes) - 1)
+
+    def on_sent(self, peers: Iterable[NodeId], now: float) -> float:
+        """Notes that these peers are sent the request, and returns how long its bytes may need.
+        That time doubles with each repeat, because the link may be slower than expected."""
+        if not self._transit_s:
+            return 0.0
+        longest_s = 0.0
+        for peer in peers:
+            last = self._copies.get(peer)
+            allowed_s = 2 * last.allowed_s if last else self._transit_s
+            allowed_s = min(allowed_s, BACKOFF_MAX * self._transit_s, self._timing.limit_s)
+            self._copies[peer] = _Copy(now, allowed_s)
+            longest_s = max(longest_s, allowed_s)
+        return longest_s
+
+    def on_recovered(self, peers: Iterable[NodeId]) -> None:
+        """Ends the backoff for peers that were unreachable, since that explains their silence."""
+        for peer in peers:
+            if copy := self._copies.get(peer):
+                copy.allowed_s = min(copy.allowed_s, self._transit_s)
 
     def on_answer(self, now: float) -> None:
         self._answered_at = now
@@ -61,11 +105,15 @@ class Activity:
 
     def silent(self, answered: Container[NodeId], now: float) -> list[NodeId]:
         """Returns the peers that may lack the request.
-        Sending it again to a voter that is working would only add work."""
+        Sending it again to a voter that is working, or still receiving, would only add work."""
         missing = (peer for peer in self._reach.peers if peer not in answered)
-        return [
-            peer for peer in missing if now >= self._working.get(peer, -math.inf) + self._trusted_s
-        ]
+        return [peer for peer in missing if now >= self._busy_at(peer) + self._trusted_s]
+
+    def _busy_at(self, peer: NodeId) -> float:
+        """The last time at which a peer was working on the request, or may be receiving it."""
+        copy = self._copies.get(peer)
+        arrives_by = copy.sent_at + copy.allowed_s if copy else -math.inf
+        return max(self._working.get(peer, -math.inf), arrives_by)
 
     def awaited(self, answered: Container[NodeId], needed: int) -> list[NodeId]:
         """Returns the peers whose answer is missing, or none if only this node's own work is."""

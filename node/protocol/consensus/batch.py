@@ -23,6 +23,8 @@ from node.protocol.model.ids import NodeId, RefName, TxnId
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
+from node.protocol.timing import Timing
+from node.protocol.transit import CARRIED_BYTES_MAX, tiny_bytes
 
 CHANGE_BYTES_MAX = 6 * 1024 * 1024
 """The approximate limit on the JSON size of a batch's ref updates, so that a prepare or promise
@@ -68,6 +70,12 @@ class Pending:
             return True
         return self.submitted.request.node != me and not self.from_peer
 
+    def unknown_at(self, timing: Timing) -> float:
+        """When the client is told ``unknown``, if the request is still in doubt then (C5)."""
+        deadline_at = self.submitted.deadline_at
+        limit_at = max(deadline_at, self.submitted.patient_until)
+        return min(deadline_at + timing.doubt_s, limit_at + timing.abort_s)
+
     @classmethod
     def of(cls, submitted: Submitted) -> "Pending":
         txn = submitted.request.txn
@@ -107,6 +115,7 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
     requests: list[Request] = []
     change_bytes = 0
     inline_bytes = 0
+    carried_bytes = 0
     kind = ChangeKind.UPDATE
     for n, pending in enumerate(queue):
         asked = pending.submitted
@@ -128,10 +137,12 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         if asked.request.lfs:
             change_bytes += UPDATE_BYTES * len(asked.request.lfs.adds)
         inline_bytes += asked.inline_bytes
+        carried_bytes += tiny_bytes(asked.request.packs)
         full = (
             len(requests) >= REQUESTS_PER_CHANGE_MAX
             or change_bytes > CHANGE_BYTES_MAX
             or inline_bytes > INLINE_TOTAL_BYTES_MAX
+            or carried_bytes > CARRIED_BYTES_MAX
         )
         # If two first pushes use different object formats, the later push is deferred to the next
         # change and refused then.

@@ -328,7 +328,7 @@ class Clients:
             times.append(pending.submitted.deadline_at)
         for pending in self.doubt.pendings if self.doubt else ():
             if not pending.answered:
-                times.append(pending.submitted.deadline_at + self._timing.abort_s)
+                times.append(pending.unknown_at(self._timing))
         return times
 
     def _answer_decided(self, now: float) -> list[Answer]:
@@ -348,10 +348,10 @@ class Clients:
         return [self.refuse(pending, why_queued()) for pending in late]
 
     def _admit_doubt(self, doubt: Doubt, now: float) -> list[Answer]:
-        """Answers ``unknown`` to each client whose abort deadline has passed."""
+        """Answers ``unknown`` to each client that has waited long enough for the outcome (C5)."""
         answers: list[Answer] = []
         for pending in doubt.pendings:
-            if not pending.answered and now >= pending.submitted.deadline_at + self._timing.abort_s:
+            if not pending.answered and now >= pending.unknown_at(self._timing):
                 pending.answered = True
                 reason = doubt.reason or shortfall(doubt.proposal, self._reach)
                 answers.append(self._answer(OutcomeKind.UNKNOWN, pending, doubt.proposal, reason))

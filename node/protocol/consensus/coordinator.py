@@ -1,4 +1,4 @@
-"""The coordinator drives one repository's changes to a decision on this node (C1–C15, P1–P3, and
+"""The coordinator drives one repository's changes to a decision on this node (C1–C16, P1–P3, and
 the settling part of R1).
 
 One change is in flight at a time. While the machine owns a round (C2), it proposes a new change, a
@@ -17,7 +17,7 @@ dropped from it (R4).
 """
 
 import math
-from collections.abc import Container, Iterable
+from collections.abc import Container
 
 from node.protocol.consensus.acceptor import (
     Accepted,
@@ -417,7 +417,7 @@ class Coordinator:
         self._found = None
         self._claim_sent = False
         self._claim_deadline_at = now + self._timing.of(self.record.in_doubt).prepare_s
-        self._activity.begin(now)
+        self._activity.begin(now, self.record.in_doubt)
 
         self._out.append(Write(PromiseOp(self.register.repository, self._ballot)))
         if not self._disk_refuses:
@@ -507,7 +507,7 @@ class Coordinator:
             voters=voters,
         )
         self._proposal = proposal
-        self._activity.begin(now, self._timing.extra_s(change))
+        self._activity.begin(now, change, self._timing.extra_s(change))
 
         self._out.append(Write(AcceptOp(self.register.repository, self._ballot, base, change)))
         if self._reach.has_spare and not (self._disk_refuses or write_first):
@@ -669,6 +669,7 @@ class Coordinator:
 
     def _on_suspected(self, event: Suspected, now: float) -> None:
         recovered = self._reach.suspected.difference(event.nodes)
+        self._activity.on_recovered(recovered)
         if self._activity.delay_s and recovered.intersection(self.register.voters.nodes):
             self._resend_now(now)
         self._reach.suspected = event.nodes
@@ -818,7 +819,7 @@ class Coordinator:
             return
         self._add_promise(self.me, own, now)
         if self.state is State.CLAIMING and not self._claim_sent:
-            self._activity.begin(now)
+            self._activity.begin(now, self.record.in_doubt)
             self._send_claim(now)
 
     def _send_claim(self, now: float) -> None:
@@ -831,10 +832,10 @@ class Coordinator:
 
         register = self.register
         committed = register.position if register.voters.number else UNSET
-        claim = Claim(
-            register.repository, register.voters.digest, self._ballot, timing.prepare_s, committed
-        )
-        self._out += (Send(peer, claim) for peer in self._activity.silent(self._promises, now))
+        peers = self._activity.silent(self._promises, now)
+        left_s = timing.prepare_s + self._activity.on_sent(peers, now)
+        claim = Claim(register.repository, register.voters.digest, self._ballot, left_s, committed)
+        self._out += (Send(peer, claim) for peer in peers)
 
     def _on_own_acceptance(self, event: Written, proposal: Proposal, now: float) -> None:
         if event.verdict is WriteVerdict.MOVED:
@@ -854,15 +855,16 @@ class Coordinator:
             proposal.yes[self.me] = None
         proposal.durable = True
         if self.state is State.ISSUING:
-            self._activity.begin(now, self._timing.extra_s(proposal.change))
+            self._activity.begin(now, proposal.change, self._timing.extra_s(proposal.change))
             self._open_vote(proposal, now)
         self._count(now)
 
-    def _send(self, proposal: Proposal, peers: Iterable[NodeId], now: float) -> None:
+    def _send(self, proposal: Proposal, peers: list[NodeId], now: float) -> None:
         repository = self.register.repository
         voters = self.register.voters.digest
         resend_s = self._timing.of(proposal.change).resend_s
         left_s = max(proposal.deadline_at - now, resend_s + self._activity.delay_s)
+        left_s += self._activity.on_sent(peers, now)
         message: TransportRequest
         if proposal.change is None:
             message = Abort(

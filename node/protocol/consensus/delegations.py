@@ -43,6 +43,8 @@ class Outstanding:
     recall_by: float
     """The upper limit for ``recall_at``, in case the owner proposes other changes but has not
     received this request."""
+    transit_s: float = 0.0
+    """How long the request may need to reach the owner (C16)."""
     recalled: bool = False
     committed: Outcome | None = None
     """The outcome found in history.
@@ -87,11 +89,20 @@ class Delegations:
 
         taken = self._clients.take(may_send)
         effects = []
+        # The requests share one link, so each may wait for all earlier ones (C16).
+        backlog_s = sum(each.transit_s for each in self._delegated) if taken else 0.0
         for pending in taken:
-            recall_at = self._recall_at(now) + self._timing.extra_s(pending.submitted.request)
-            recall_by = max(recall_at, now + self._timing.prepare_s)
+            request = pending.submitted.request
+            transit_s = self._activity.transit_s(request)
+            backlog_s += transit_s
+            if backlog_s:
+                self._clients.grant_time([pending], now + backlog_s)
+            recall_at = self._recall_at(now) + self._timing.extra_s(request) + backlog_s
+            recall_by = max(recall_at, now + self._timing.prepare_s + backlog_s)
             pending.delegated_in = owner.round
-            self._delegated.append(Outstanding(pending, owner.node, recall_at, recall_by))
+            self._delegated.append(
+                Outstanding(pending, owner.node, recall_at, recall_by, transit_s)
+            )
             submitted = replace(pending.submitted, tries=pending.tries)
             effects.append(DelegateToOwner(owner.node, owner.round, pending.txn, submitted))
         return effects
@@ -208,7 +219,7 @@ class Delegations:
         ]
 
     def _unknown_at(self, delegated: Outstanding) -> float:
-        return delegated.pending.submitted.deadline_at + self._timing.abort_s
+        return delegated.pending.unknown_at(self._timing)
 
     def _answer(self, delegated: Outstanding, kind: OutcomeKind, reason: str) -> Answer:
         """Returns the committed outcome if the request was found in history.

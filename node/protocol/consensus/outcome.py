@@ -155,5 +155,15 @@ class Outcome:
         return not self.sent and self.code in (Reason.NO_VOTER, Reason.SUPERSEDED)
 
     @property
+    def unanswered(self) -> bool:
+        """Whether the request was certainly aborted for lack of answers or time, and no voter
+        voted no. It may then succeed once a majority answers (C8)."""
+        return (
+            self.kind is OutcomeKind.ABORTED
+            and self.code in (Reason.NO_QUORUM, Reason.WAITED_TOO_LONG)
+            and not any(vote.vote == "refused" for vote in self.votes)
+        )
+
+    @property
     def settled(self) -> bool:
         return self.kind is not OutcomeKind.UNKNOWN

@@ -1,5 +1,5 @@
 """The voter: how this node answers claims, prepares, aborts and commits for one repository (V1–V6,
-C7, C14, R1, P1).
+C7, C14, C16, R1, P1).
 
 Each request is a session with its own phase; ``session.py`` has the transition table. The voter
 asks the journal for a conditional write and acts on the result, so the journal's transaction
@@ -14,6 +14,7 @@ rejoining (``rejoin.py``).
 """
 
 import math
+from dataclasses import dataclass
 
 from node.protocol.consensus.acceptor import (
     AcceptOp,
@@ -69,6 +70,7 @@ from node.protocol.model.ids import NO_BALLOT, ORIGIN, Ballot, Digest, NodeId, P
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
+from node.protocol.transit import transit_s
 from node.protocol.unset import UNSET
 
 SESSIONS_MAX = 256
@@ -79,6 +81,15 @@ JOURNAL_REFUSED = "its journal refused the write"
 _TOO_MANY = f"too many requests are waiting on this node (at most {SESSIONS_MAX})"
 
 _WRITING = (Phase.PROMISING, Phase.ACCEPTING)
+
+
+@dataclass(frozen=True, slots=True)
+class _LargePromise:
+    """A promise with a large change in doubt, which may be on its way until ``arrives_by``."""
+
+    ballot: Ballot
+    sent_at: float
+    arrives_by: float
 
 
 class Voter:
@@ -119,6 +130,7 @@ class Voter:
         self._accepted_at = now
         self._settle_at = self._next_settle(now)
         self._kept_alive_at = -math.inf
+        self._in_transit: _LargePromise | None = None
         self._out: list[Effect] = []
 
     def handle(self, event: Event, now: float) -> list[Effect]:
@@ -395,14 +407,14 @@ class Voter:
         self.record = self.record.updated(event.record)
         match event.op:
             case PromiseOp():
-                self._on_promise_written(event)
+                self._on_promise_written(event, now)
             case AcceptOp():
                 self._on_accept_written(event, event.op, now)
             case CommitOp(change=change) | SnapshotOp(change=change):
                 if event.verdict is WriteVerdict.DIVERGENT:
                     self._alarm(f"version {change.position.version} has two digests")
 
-    def _on_promise_written(self, event: Written) -> None:
+    def _on_promise_written(self, event: Written, now: float) -> None:
         assert isinstance(event.op, PromiseOp)
         for session in self._in_phase(Phase.PROMISING):
             if isinstance(session.message, Claim) and session.message.ballot == event.op.ballot:
@@ -410,6 +422,13 @@ class Voter:
                     self._refuse(session, promised=event.record.promised)
                 else:
                     self._promise(session, event.op.ballot, event.record)
+                    self._watch_promise(event.op.ballot, event.record, now)
+
+    def _watch_promise(self, ballot: Ballot, record: AcceptorRecord, now: float) -> None:
+        """Starts keepalives for a large promise, whose size its receiver may not know (C16)."""
+        peers = len(self.register.voters.nodes) - 1
+        takes_s = min(transit_s(record.in_doubt, peers), self._timing.limit_s)
+        self._in_transit = _LargePromise(ballot, now, now + takes_s) if takes_s else None
 
     def _on_accept_written(self, event: Written, op: AcceptOp, now: float) -> None:
         if event.verdict is WriteVerdict.DONE:
@@ -489,7 +508,8 @@ class Voter:
 
     def _keep_alive(self, now: float) -> float:
         """Tells each coordinator whose request has waited for a while that this voter is working on
-        it (C14). Returns when the next keepalives are due."""
+        it (C14), or that its promise is on the way (C16).
+        Returns when the next keepalives are due."""
         timing = self._timing
         version = self.register.position.version
         latest: dict[NodeId, Ballot] = {}
@@ -501,6 +521,9 @@ class Voter:
             if not isinstance(message, Commit) and now < session.arrived_at + timing.limit_s:
                 latest[session.sender] = max(message.ballot, latest.get(session.sender, NO_BALLOT))
                 since = min(since, session.arrived_at)
+        if promise := self._in_transit:
+            latest.setdefault(promise.ballot.node, promise.ballot)
+            since = min(since, promise.sent_at)
 
         if now >= max(since, self._kept_alive_at) + timing.keepalive_s:
             self._kept_alive_at = now
@@ -511,7 +534,9 @@ class Voter:
         """Handle deadlines: answer overdue requests with ``lagging``, release held claims, and
         settle an overdue doubt (R1). A request whose write has begun waits for that write."""
         doubts = not self.aside and self.record.in_doubt is not None
-        if not doubts and not self._sessions:
+        if self._in_transit and not self._awaited(self._in_transit, now):
+            self._in_transit = None
+        if not doubts and not self._sessions and not self._in_transit:
             return
         self._release_held(now)
         for session in list(self._sessions.values()):
@@ -528,12 +553,20 @@ class Voter:
         ]
         if doubts:
             wake_times.append(self._settle_at)
-        if self._sessions:
+        if self._sessions or self._in_transit:
             keepalive_at = self._keep_alive(now)
             if keepalive_at < math.inf:
                 wake_times.append(keepalive_at)
         if wake_times:
             self._out.append(Wake(min(wake_times)))
+
+    def _awaited(self, promise: _LargePromise, now: float) -> bool:
+        """Whether the claim's sender may still be waiting for this promise."""
+        return (
+            now < promise.arrives_by
+            and promise.ballot >= self.record.promised
+            and promise.ballot.node not in self._suspected
+        )
 
     def _too_late(self, session: VoterSession, reason: str) -> None:
         self._vote(session, VoteKind.LAGGING, reason)
@@ -588,7 +621,7 @@ class Voter:
             voters=session.message.voters,
             ballot=ballot,
             incarnation=self._incarnation,
-            accepted=record.accepted,
+            accepted=record.unsettled,
             committed=record.committed,
             staged=False,
         )

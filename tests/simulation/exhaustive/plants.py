@@ -335,6 +335,12 @@ _TABLE = (
         "overtaken",
         named("sent_change_requeued").planted,
     ),
+    Plant(
+        "doubt-omitted",
+        "V1: a promise omits a change in doubt",
+        "push",
+        named("promise_omits_a_doubt").planted,
+    ),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

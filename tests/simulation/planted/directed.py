@@ -634,6 +634,22 @@ SCENARIOS: dict[str, str] = {
         run 0.7
         answered t2
     """,
+    # Only node-2 has t1 when its coordinator dies. node-3 does not know that the promise of node-2
+    # needs 4 s, which is twice the deadline of a claim.
+    "large change that its finisher lacks": """
+        cluster 3
+        thin 2
+        drop prepare node-1 node-3 9
+        drop vote node-2 node-1 9
+        bulky node-1 t1 500
+        run 4.2
+        crash node-1
+        suspect node-2 node-1
+        suspect node-3 node-1
+        push node-3 t2 main - a
+        run 12
+        answered t2
+    """,
 }
 
 

@@ -10,7 +10,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.simulation.faults import PROFILES, SLOW
+from tests.simulation.faults import GENTLE, PROFILES
 from tests.simulation.planted.catalogue import CATALOGUE
 from tests.simulation.planted.directed import play
 from tests.simulation.planted.planting import Mutation
@@ -89,7 +89,7 @@ def run_schedule(mutation: Mutation, seed: int) -> None:
     are disabled, because the seeds were recorded without delegations. Directed scenarios cover the
     delegation bugs."""
     profiles = tuple(profile for profile in PROFILES if mutation.profile in ("", profile.name))
-    profiles = (SLOW,) if mutation.profile == SLOW.name else profiles
+    profiles = profiles or tuple(profile for profile in GENTLE if profile.name == mutation.profile)
     Schedule(seed, profiles=profiles, delegations=False).run()
 
 

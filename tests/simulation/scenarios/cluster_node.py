@@ -480,9 +480,10 @@ class Node:
         self._transmit(to, reply)
 
     def _perform_stage(self, effect: StageObjects, *_: object) -> None:
-        self.after(
-            self.sim.conditions.direct_delay(), self._stage, effect.change, effect.holders, 0
-        )
+        delay_s = self.sim.conditions.direct_delay()
+        if self.sim.links:
+            delay_s += self.sim.links.download_s(self, effect)
+        self.after(delay_s, self._stage, effect.change, effect.holders, 0)
 
     def _perform_check_history(self, effect: CheckHistory, *_: object) -> None:
         self._check_history(effect.certificate)
@@ -835,6 +836,10 @@ class Node:
     def _transmit(self, to: NodeId, message: Message) -> None:
         """Puts a message into the outbox for its receiver (M2).
         The message is lost if the node crashes before sending it."""
+        if self.sim.links:
+            message, leaves_s = self.sim.links.send(self.name, to, message)
+            self.after(leaves_s, self._seal, to, (message,))
+            return
         gathers_s = self.sim.conditions.gathers(self.name)
         if gathers_s is None:
             self._seal(to, (message,))

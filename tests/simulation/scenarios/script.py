@@ -14,6 +14,8 @@ that begin with ``#`` are comments. A message takes 10 ms, a journal write 1 ms,
     handing                       from now on, pushes may be delegated to the owner of the round
                                   (C9)
     quiet                         from now on, nodes send no keepalives, as below level 5 (C14)
+    thin MBITS                    from now on, each node sends at most that many Mbit/s (C16)
+    bulky NODE TXN KB             one push whose ref updates have about that size
     lookup NODE                   ask the node for the outcome of all pushes that were delegated
                                   (C12)
     wipe NODE                     the node dies and its disk is lost; after a start it has to rejoin
@@ -64,8 +66,9 @@ from tests.simulation.scenarios.conditions import Conditions
 from tests.simulation.scenarios.descriptions import describe, describe_record
 from tests.simulation.scenarios.disk import Disk, new_epoch
 from tests.simulation.scenarios.envelope import Envelope
+from tests.simulation.scenarios.links import Links
 from tests.simulation.scenarios.simulator import Simulator
-from tests.simulation.scenarios.values import REPOSITORY, creation, oid, pack, update
+from tests.simulation.scenarios.values import REPOSITORY, bulky_updates, creation, oid, pack, update
 
 
 @dataclass(slots=True)
@@ -205,6 +208,13 @@ class Script:
 
     def _do_quiet(self) -> None:
         self.sim.keepalives = False
+
+    def _do_thin(self, mbits: str) -> None:
+        self.sim.links = Links(self.sim, float(mbits) * 1e6)
+
+    def _do_bulky(self, node: str, txn: str, kilobytes: str) -> None:
+        updates = bulky_updates(txn, int(kilobytes))
+        self.sim.nodes[NodeId(node)].submit(TxnId(txn), ChangeKind.UPDATE, updates)
 
     def _do_lookup(self, node: str) -> None:
         self.sim.nodes[NodeId(node)].delegation.look_up()

@@ -24,6 +24,7 @@ from node.protocol.timing import Timing
 from tests.simulation.scenarios.cluster_node import Node
 from tests.simulation.scenarios.conditions import Conditions, Occasion
 from tests.simulation.scenarios.invariants import Broken, Invariants
+from tests.simulation.scenarios.links import Links
 from tests.simulation.scenarios.refusals import Refusals
 from tests.simulation.scenarios.values import REPOSITORY, founding_certificate, genuine
 
@@ -60,6 +61,8 @@ class Simulator:
         self.invariants = Invariants(self)
         self.refusals = Refusals(self)
         self.on_log = on_log
+        self.links: Links | None = None
+        """If this is not set, bandwidth is unlimited."""
         self.keepalives = True
         """Whether nodes send keepalives (C14). Real clusters do so from level 5."""
         self.delegations = False

@@ -66,9 +66,15 @@ def update(branch: str, old: str, new: str) -> RefUpdate:
     return RefUpdate(RefName(f"refs/heads/{branch}"), oid(old), oid(new))
 
 
-def pack(tagged: str) -> PackRef:
+def bulky_updates(txn: str, count: int) -> tuple[RefUpdate, ...]:
+    """Creates branches with names so long that each adds about 1 kB to a message."""
+    padding = "/".join(["x" * 200] * 4)
+    return tuple(update(f"{txn}-{number}/{padding}", "-", txn) for number in range(count))
+
+
+def pack(tagged: str, size_bytes: int = 1000) -> PackRef:
     digest = Digest(sha256(tagged.encode()).hexdigest())
-    return PackRef(f"pack-{oid(tagged)}", digest, 1000, digest, 1000)
+    return PackRef(f"pack-{oid(tagged)}", digest, size_bytes, digest, 1000)
 
 
 def file(word: str) -> LargeFile:
