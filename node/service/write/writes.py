@@ -423,9 +423,8 @@ class Writes:
     ) -> bool:
         """Waits for the voters if the write was aborted because they were silent.
         Returns whether to submit it again."""
-        timed_out = outcome.code in (Reason.NO_QUORUM, Reason.WAITED_TOO_LONG)
         has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
-        if not (outcome.kind is OutcomeKind.ABORTED and timed_out and has_time):
+        if not (outcome.unanswered and has_time):
             return False
 
         repository = write.name.key
@@ -434,9 +433,8 @@ class Writes:
         if not (replica.votes or replica.has_copy):
             voters = self._cluster.locator.likely_voters(repository)
         quorum = self._cluster.nodes.quorum(repository, voters)
-        refusing = {each.node for each in outcome.votes if each.vote == "refused"}
         async with write.wait.interruptible("a quorum"):
-            return await retry.wait(set(voters.nodes) - refusing, quorum)
+            return await retry.wait(voters.nodes, quorum)
 
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
         """Gives a resubmission a new ID, unless a client may look up the present one. In that case
