@@ -18,7 +18,7 @@ from aiohttp.connector import Connection
 from node.common.resolver import HintedResolver, Hints
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
-from node.ports.errors import NoAnswer, PeerUnreachable
+from node.ports.errors import NoAnswer, PeerRefused, PeerUnreachable
 
 CONNECTIONS = {
     "quick": 64,
@@ -28,15 +28,18 @@ CONNECTIONS = {
     "download": 16,
     "download-file": 48,
     "retry": 64,
+    "link-probe": 16,
 }
 """The size of each pool.
-``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
+``retry`` never reuses a connection: if one idle connection was dead, the others may be too.
+Neither does ``link-probe``, which tests whether a connection can be opened."""
 _POOLS = {
     "stage": "bulk",
     "history": "bulk",
     "make-copy": "bulk",
     "delegate": "delegate",
     "stage-file": "stage-file",
+    "link-probe": "link-probe",
 }
 CONNECT_TIMEOUT_S = 2.0
 IDLE_S = 12.0
@@ -173,7 +176,7 @@ class HttpPeer:
                 f"{self._name} cannot be reached: this node is stopping, or the address has changed"
             )
         if pool not in self._sessions:  # aiohttp must be built inside the loop that it works on
-            idle_s = None if pool == "retry" else IDLE_S
+            idle_s = None if pool in ("retry", "link-probe") else IDLE_S
             self._sessions[pool] = aiohttp.ClientSession(
                 connector=aiohttp.TCPConnector(
                     limit=CONNECTIONS[pool],
@@ -211,7 +214,7 @@ def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable 
     # colon.
     wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
     if certain:
-        return PeerUnreachable(said, wrong_version=wrong_version)
+        return PeerRefused(said, wrong_version=wrong_version)
     return NoAnswer(said, wrong_version=wrong_version)
 
 

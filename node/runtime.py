@@ -127,6 +127,7 @@ from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.repositories.sweeps import Sweeps
 from node.service.routing import NodeRouting
+from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
@@ -276,9 +277,11 @@ class Runtime:
         self.cluster.locator.subscribe(self.git.directory.locations)
 
         peers.heartbeats.subscribe(placement.lag_detector.since)
+        peers.heartbeats.subscribe_to_stalls(self.health.network.suspect, self.health.network.state)
         peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
+        peers.subscribe_to_pongs(self.health.network.on_pong)
         peers.subscribe_to_pongs(self.readiness.arrival.on_pong)
         if self.adapters.host_keys is not None:
             peers.subscribe_to_pongs(self.adapters.host_keys.on_pong)
@@ -321,6 +324,7 @@ class Runtime:
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
+        spawn(supervisor("the comparison of links", self.health.network.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
         spawn(supervisor("read repair", self.repairs.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
@@ -581,9 +585,10 @@ class Health:
         access = placement.access
         bucket = adapters.bucket
         self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
+        self.network = SickNetwork(env.config.me, cluster.peers, adapters.direct, base.tasks)
         lag_detector = placement.lag_detector
         self.degradation = degradation = Degradation(
-            cluster.peers, disk, self.slow_disk, access, lag_detector
+            cluster.peers, disk, self.slow_disk, self.network, access, lag_detector
         )
         readiness = NodeReadiness(
             config=env.config,
@@ -1022,6 +1027,7 @@ def _peer_service(
     return PeerService(
         fence=storage.fence,
         heartbeats=heartbeats,
+        network=health.network,
         history=history,
         transfers=transfers,
         copies=placement.copies,

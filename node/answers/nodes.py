@@ -213,7 +213,8 @@ class Health(Pulse, total=False):
     degraded: Annotated[
         str,
         Default(""),
-        "disk_failed, building_index, disk_full, disk_slow or behind. Empty for a healthy node.",
+        "disk_failed, building_index, network, disk_full, disk_slow or behind. "
+        "Empty for a healthy node.",
     ]
     cluster_id: Annotated[
         str, Default(""), "Identifies the founding of this node's cluster. Empty until it has one."

@@ -50,7 +50,7 @@ from node.ports.journal import Journal
 from node.ports.system import Clock
 from node.ports.transport import Direct
 from node.protocol.levels import Levels
-from node.protocol.messages import Ping, Pong
+from node.protocol.messages import LinkState, Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason
 from node.protocol.reads.staleness import Instant
@@ -72,6 +72,9 @@ number limits ping traffic. All watched peers together get as many pings as this
 peers, and the rotation as many as this many idle peers."""
 NEIGHBORS = 2
 """The number of neighbors in a large cluster."""
+
+STALLED_S = 1.0
+"""A request that is open for this long may have met a fault that heartbeats do not show."""
 
 ROUND_TRIPS = 8
 """A peer's latency is the shortest of this many round trips, since load only lengthens them."""
@@ -160,6 +163,8 @@ class Heartbeats:
         on_pong: Callable[[NodeId, Pong], None],
     ) -> None:
         self._since: Callable[[NodeId], int | Unset] = lambda peer: UNSET
+        self._links: Callable[[], LinkState | Unset] = lambda: UNSET
+        self._on_stall: Callable[[], None] = lambda: None
         self.sent = 0
         self.wants_measurements = False
         """Whether pings ask the peers to measure their write delay."""
@@ -195,6 +200,19 @@ class Heartbeats:
         """``since`` supplies ``Ping.since``.
         Older releases lack that field, so it is sent only once a node list exists."""
         self._since = since
+
+    def subscribe_to_stalls(
+        self, stalled: Callable[[], None], links: Callable[[], LinkState | Unset]
+    ) -> None:
+        """``stalled`` is called when a peer answers heartbeats, but another request to it fails or
+        takes long. ``links`` supplies ``Ping.links``."""
+        self._on_stall = stalled
+        self._links = links
+
+    def report_stall(self, node: NodeId) -> None:
+        """Records that a request to ``node`` has failed, or has been open for ``STALLED_S``."""
+        if node in self._table and self._table[node].heard:
+            self._on_stall()
 
     def on_nodes_changed(self) -> None:
         """Replaces the peers. Peers that remain keep their state."""
@@ -322,6 +340,7 @@ class Heartbeats:
             nodes_version=self._nodes.version,
             nodes=self._nodes.update_for(peer),
             measure=self.wants_measurements or UNSET,
+            links=self._links(),
         )
 
     def doubt(self, node: NodeId, *, urgent: bool = False) -> None:

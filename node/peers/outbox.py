@@ -25,7 +25,7 @@ import structlog
 from node.common.timeouts import OVERDUE_S
 from node.peers.breaker import Breakers
 from node.peers.epochs import SeenEpochs
-from node.peers.heartbeats import Heartbeats
+from node.peers.heartbeats import STALLED_S, Heartbeats
 from node.peers.retry_budget import RetryBudget
 from node.peers.router import Router
 from node.ports.errors import PeerUnreachable
@@ -305,6 +305,8 @@ class Outbox:
             if now - due_at > OVERDUE_S:
                 # This process was not running, so the reply may be waiting to be read.
                 request.deadline_at += now - max(due_at, request.sent_at)
+            if now - request.sent_at >= STALLED_S:
+                self._heartbeats.report_stall(request.to)
             if now >= request.deadline_at:
                 del self._waiting[number]
                 self._router.forget(request.to, number)

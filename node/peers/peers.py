@@ -25,7 +25,7 @@ from node.config import Config
 from node.peers.breaker import SLOW_S, Breakers
 from node.peers.clocks import ClusterClock
 from node.peers.epochs import SeenEpochs
-from node.peers.heartbeats import Heartbeats, PeerState
+from node.peers.heartbeats import STALLED_S, Heartbeats, PeerState
 from node.peers.identity import CONFLICT_S, ClusterIdentity
 from node.peers.keepalives import KeepaliveSender
 from node.peers.nodes import Nodes
@@ -418,6 +418,8 @@ class Peers:
             else:
                 reply = await self._direct.request(to, message, timeout_s=timeout_s)
 
+        if isinstance(reply, Staged) and not reply.ok:
+            self.heartbeats.report_stall(to)
         if isinstance(reply, Pong) and asked_at:
             refusal = await self.observe(to, reply)
             self.epochs.set_reached(to, None if refusal else reply.epoch)
@@ -535,9 +537,17 @@ class Peers:
         self._budget.earn()
         self.heartbeats.watch(to)
         chunks = self._direct.download(to, message, stall_s=stall_s)
-        async with aclosing(chunks):  # type: ignore[type-var]
-            async for chunk in chunks:
-                yield chunk
+        stop_reporting = self.report_stalls(to)
+        try:
+            async with aclosing(chunks):  # type: ignore[type-var]
+                async for chunk in chunks:
+                    yield chunk
+        finally:
+            stop_reporting()
+
+    def report_stalls(self, to: NodeId) -> Callable[[], None]:
+        """Reports a request to ``to`` as stalled, unless the returned function is called soon."""
+        return repeating(STALLED_S, lambda: self.heartbeats.report_stall(to))
 
     async def stop(self) -> None:
         await self.keepalives.stop()
@@ -559,8 +569,10 @@ class Peers:
         stop_pinging = None
         if self.heartbeats.large and not ping:
             stop_pinging = repeating(DOUBT_S, lambda: self.heartbeats.check(to))
+        stop_reporting = None
         if not ping:
             breakers.began(to)
+            stop_reporting = self.report_stalls(to)
 
         try:
             yield
@@ -572,6 +584,8 @@ class Peers:
                 self.clock.lose(to)
                 self.epochs.set_reached(to, None)
                 self.pod_addresses.on_failure(to)
+            elif isinstance(error, NoAnswer):
+                self.heartbeats.report_stall(to)
             raise
         else:
             now = self.clock.now()
@@ -579,10 +593,9 @@ class Peers:
         finally:
             if not ping:
                 breakers.ended(to)
-            if stop_timing is not None:
-                stop_timing()
-            if stop_pinging is not None:
-                stop_pinging()
+            for stop in (stop_timing, stop_pinging, stop_reporting):
+                if stop is not None:
+                    stop()
 
 
 def repeating(every_s: float, do: Callable[[], None]) -> Callable[[], None]:

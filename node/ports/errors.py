@@ -3,6 +3,7 @@
 NodeError
 ├── TransportError              the peer or the broker
 │   ├── PeerUnreachable         nothing was delivered, as far as is known
+│   │   └── PeerRefused         the network works, but the request was refused
 │   └── NoAnswer                it may have been delivered
 ├── StorageError                this node's disk
 │   ├── DataDirectoryInUse      another process holds it
@@ -78,6 +79,10 @@ class TransportError(NodeError):
 class PeerUnreachable(TransportError):
     """The peer is not connected, refused the connection, or is unroutable.
     As far as is known, nothing was delivered."""
+
+
+class PeerRefused(PeerUnreachable):
+    """The request was answered with a refusal, so the network has carried it."""
 
 
 class NoAnswer(TransportError):

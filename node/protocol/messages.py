@@ -439,6 +439,38 @@ class SummaryPage:
 PodHints = tuple[tuple[NodeId, tuple[str, ...]], ...]
 """The IP addresses of some nodes' pods."""
 
+LinkState = Literal["doubtful", "sound"]
+"""Whether a node's recent probes have shown that it can exchange data with a majority."""
+
+LARGE_PROBE_BYTES = 9 * 1024
+"""This much padding fills a packet even if the network uses jumbo frames."""
+PROBE_BYTES_MAX = 192 * 1024
+
+
+@dataclass(frozen=True, slots=True)
+class LinkProbe:
+    """Tests the network between two nodes, on a connection of its own.
+    Releases before 0.7.0 refuse it."""
+
+    padding: bytes = b""
+    answer_bytes: int = 0
+    """How much padding the reply must have."""
+    call_back: bool = False
+    """Asks the receiver to send an empty probe to the sender before it replies."""
+
+    def __post_init__(self) -> None:
+        if not 0 <= self.answer_bytes <= PROBE_BYTES_MAX:
+            raise ValueError(f"a probe may ask for 0 to {PROBE_BYTES_MAX} bytes")
+
+
+@dataclass(frozen=True, slots=True)
+class LinkReport:
+    """The reply to ``LinkProbe``."""
+
+    padding: bytes
+    called_back: bool
+    """Whether the answering node was asked to connect to the sender, and could."""
+
 
 class Ping(Struct, frozen=True):
     """A heartbeat. It asks whether the receiver is alive and has new history. It also carries two
@@ -479,6 +511,9 @@ class Ping(Struct, frozen=True):
     (I9)."""
     leave: bool | Unset = UNSET
     """Asks the receiver to leave its load balancers, because it is about to be removed."""
+    links: LinkState | Unset = UNSET
+    """Set while the sender is probing its links.
+    ``doubtful`` asks the receiver to probe its own."""
 
 
 class Condition(Struct, frozen=True):
@@ -562,6 +597,8 @@ class Pong(Struct, frozen=True):
     leaves_in_s: float | Unset = UNSET
     """Answers ``Ping.leave``: how much longer load balancers may send clients to the answering
     node."""
+    links: LinkState | Unset = UNSET
+    """Same as ``Ping.links``."""
 
 
 class Enrol(Struct, frozen=True):
@@ -990,6 +1027,7 @@ DirectRequest = (
     | Delegate
     | Keepalives
     | Ping
+    | LinkProbe
     | Query
     | Locate
     | Latest
@@ -1014,6 +1052,7 @@ DirectReply = (
     | Delegated
     | KeepalivesSeen
     | Pong
+    | LinkReport
     | Status
     | Locations
     | LatestPage

@@ -16,6 +16,7 @@ from node.protocol.messages import Condition
 from node.protocol.model.ids import NodeId
 from node.replica.host import ReplicaHost
 from node.service.disk import Disk
+from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk
 
 NODE_BEHIND_S = 10.0
@@ -31,6 +32,7 @@ class Cause(Enum):
 
     DISK_FAILED = "disk_failed"
     BUILDING_INDEX = "building_index"
+    NETWORK = "network"
     DISK_FULL = "disk_full"
     DISK_SLOW = "disk_slow"
     BEHIND = "behind"
@@ -41,6 +43,7 @@ _SEVERITY = {
     Cause.BEHIND.value: 1,
     Cause.DISK_SLOW.value: 1,
     Cause.DISK_FULL.value: 2,
+    Cause.NETWORK.value: 3,
     Cause.BUILDING_INDEX.value: 3,
     Cause.DISK_FAILED.value: 3,
 }
@@ -63,10 +66,12 @@ class Degradation:
         peers: Peers,
         disk: Disk,
         slow_disk: SlowDisk,
+        network: SickNetwork,
         rights: Rights,
         lag_detector: LagDetector,
     ) -> None:
         self.slow_disk = slow_disk
+        self.network = network
         self._peers = peers
         self._disk = disk
         self._rights = rights
@@ -79,6 +84,8 @@ class Degradation:
             return Cause.DISK_FAILED
         if self._rights.builds_index:
             return Cause.BUILDING_INDEX
+        if self.network.sick:
+            return Cause.NETWORK
         if self._disk.short:
             return Cause.DISK_FULL
         if self.slow_disk.slow:
@@ -117,6 +124,11 @@ class Degradation:
                     f"disk slow: a write takes {self.slow_disk.delay_s:.1f} s, "
                     "much longer than on another node"
                 )
+            case Cause.NETWORK:
+                return (
+                    "network faulty: this node cannot exchange data with a majority "
+                    "in both directions, but another node can"
+                )
             case Cause.BUILDING_INDEX:
                 return "this node is building its index of names and rights"
             case Cause.BEHIND:
@@ -135,19 +147,25 @@ class Degradation:
         return _SEVERITY.get(pong.condition.cause, max(_SEVERITY.values()))
 
     def better(self, cause: Cause, nodes: Iterable[NodeId]) -> list[NodeId]:
-        """Returns those nodes that are alive and report a less severe cause, or none at all."""
+        """Returns those nodes that are alive, can be sent data, and report a less severe cause or
+        none at all."""
         reporting = self._peers.conditions
         return [
             node
             for node in nodes
-            if node in reporting and self.severity(node) < _SEVERITY[cause.value]
+            if node in reporting
+            and self.severity(node) < _SEVERITY[cause.value]
+            and self.network.can_send_to(node)
         ]
 
     def should_be_avoided(self, voters: Iterable[NodeId]) -> bool:
         """Whether load balancers should avoid this node, because it is degraded and cannot forward
         all requests. That is so if no other voter reports, or if a better one does but SSH keys
         cannot be looked up here. Equally degraded nodes stay, and so does a node that is only slow
-        or behind, because it can still serve every request."""
+        or behind, because it can still serve every request. A node with a faulty network never
+        stays: a peer has confirmed that it is better off."""
+        if self.network.sick:
+            return True
         cause = self.cause
         others = self._peers.others.intersection(voters)
         if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:

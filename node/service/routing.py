@@ -19,6 +19,7 @@ from node.access.signed import Form
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.fencing import Fence
+from node.peers.heartbeats import STALLED_S
 from node.peers.majority import VotersChanged
 from node.ports.errors import Busy, NodeError
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
@@ -297,10 +298,12 @@ class NodeRouting:
         """Waits until ``node`` has been unresponsive for ``seconds``."""
         peers = self._cluster.peers
         clock = self._env.clock
-        heard_at = clock.now()
+        began_at = heard_at = clock.now()
         while clock.now() - heard_at <= seconds + WATCH_S / 2:
             await asyncio.sleep(WATCH_S)
             peers.heartbeats.check(node)
+            if clock.now() - began_at >= STALLED_S:
+                peers.heartbeats.report_stall(node)
             if node not in peers.heartbeats.unanswering:
                 heard_at = clock.now()
 

@@ -52,6 +52,7 @@ class PeerHeartbeats:
         mine = peers.heartbeats.ping(sender)
         self.membership.on_heartbeat(sender, message)
         peers.heartbeats.on_ping(sender, message)
+        self.degradation.network.on_ping(sender, message)
         as_member = (
             mine.member_record is not None and mine.member_record.state is MemberState.MEMBER
         )
@@ -92,6 +93,7 @@ class PeerHeartbeats:
             if mine.nodes_version and peers.heartbeats.large
             else UNSET,
             condition=self.degradation.condition,
+            links=mine.links,
             pods=peers.pod_addresses.of(peers.heartbeats.heard) or UNSET,
             leaves_in_s=self.readiness.balancers.remaining_s(REMOVAL_NOTICE_S)
             if message.leave

@@ -23,6 +23,7 @@ from node.protocol.messages import (
     History,
     HookCursors,
     Keepalives,
+    LinkProbe,
     MakeCopy,
     Ping,
     PushQuery,
@@ -42,6 +43,7 @@ from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_transfers import PeerTransfers
 from node.service.read.directory import Directory
+from node.service.sick_network import SickNetwork
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +52,7 @@ class PeerService:
 
     fence: Fence
     heartbeats: PeerHeartbeats
+    network: SickNetwork
     history: PeerHistory
     transfers: PeerTransfers
     copies: IncomingCopies
@@ -66,6 +69,8 @@ class PeerService:
                 return await self.history.with_changes(
                     await self.heartbeats.pong(sender, message), sender, message.since
                 )
+            case LinkProbe():
+                return await self.network.answer(sender, message)
             case Query(repository) if self.fence.unrestored(repository):
                 return await self.rejoins.abstain(repository)
             case Query():

@@ -28,6 +28,7 @@ from io import BytesIO
 from pathlib import Path
 from types import TracebackType
 
+import msgspec
 from dulwich.object_format import DEFAULT_OBJECT_FORMAT
 from dulwich.pack import PackData
 
@@ -37,6 +38,7 @@ from node.ports.errors import (
     NoAnswer,
     NodeError,
     PackRefused,
+    PeerRefused,
     PeerUnreachable,
     RepositoryAbsent,
     TransportError,
@@ -161,6 +163,12 @@ class Network:
         """The nodes that are not running. Connections to them are refused."""
         self.cut: set[frozenset[NodeId]] = set()
         """The pairs of nodes that cannot reach each other."""
+        self.blocked: set[tuple[NodeId, NodeId]] = set()
+        """The first node of each pair cannot connect to the second, but can answer it."""
+        self.bytes_max: dict[tuple[NodeId, NodeId], int] = {}
+        """Larger messages from the first node to the second are lost."""
+        self.lost = 0
+        """How many messages these two faults have stopped."""
         self.brokerless: frozenset[NodeId] = frozenset()
         self.sent: Counter[tuple[NodeId, str]] = Counter()
         self.log: list[tuple[NodeId, NodeId, Message]] = []
@@ -188,12 +196,26 @@ class Network:
         place.download = download
         place.origins = origins
 
-    async def carry(self, sender: NodeId, to: NodeId, message: Message) -> _RunningNode:
+    async def connect(self, sender: NodeId, to: NodeId) -> None:
+        """Blocks forever if a firewall drops the attempt."""
+        if (sender, to) in self.blocked:
+            await self._lose()
+
+    async def _lose(self) -> None:
+        self.lost += 1
+        await asyncio.sleep(1e9)
+
+    async def carry(
+        self, sender: NodeId, to: NodeId, message: Message, payload: bytes = b""
+    ) -> _RunningNode:
         """Waits until the message arrives. If the message is lost, the call blocks forever."""
         if sender in self.down or to in self.down or to not in self.places:
             raise PeerUnreachable(f"{to} refused the connection")
         self.sent[sender, type(message).__name__] += 1
         self.log.append((sender, to, message))
+        bytes_max = self.bytes_max.get((sender, to))
+        if bytes_max and len(payload or msgspec.json.encode(message, enc_hook=str)) > bytes_max:
+            await self._lose()
         delay_s = None if frozenset((sender, to)) in self.cut else self.rule(sender, to, message)
         await asyncio.sleep(1e9 if delay_s is None else delay_s)
         if to in self.down or sender in self.down:
@@ -279,18 +301,19 @@ class FakePeers:
         try:
             async with asyncio.timeout(timeout_s):
                 own = self._origins.own if self._origins else None
+                await self._network.connect(self._me, to)
                 place = await self._network.carry(self._me, to, message)
                 if place.direct is None:
                     raise PeerUnreachable(f"{to} does not serve")
                 if place.refuses(self._me, own, message):
-                    raise PeerUnreachable(f"{to} does not know the sender")
+                    raise PeerRefused(f"{to} does not know the sender")
                 reply = await place.direct(self._me, message)
                 origin = place.origins.own if place.origins else None
                 await self._network.carry(to, self._me, reply)
         except TransportError:
             raise
         except NodeError as error:  # a real peer would answer 503
-            raise PeerUnreachable(f"{to} refused: {error}") from error
+            raise PeerRefused(f"{to} refused: {error}") from error
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
         if (
@@ -339,6 +362,7 @@ class FakePeers:
     ) -> AsyncIterator[bytes]:
         try:
             async with asyncio.timeout(stall_s):
+                await self._network.connect(self._me, to)
                 place = await self._network.carry(self._me, to, message)
         except TimeoutError as error:
             raise NoAnswer(f"no answer from {to}") from error
@@ -349,7 +373,7 @@ class FakePeers:
         async for chunk in chunks:
             try:
                 async with asyncio.timeout(stall_s):
-                    await self._network.carry(to, self._me, message)
+                    await self._network.carry(to, self._me, message, chunk)
             except TimeoutError as error:
                 raise NoAnswer(f"{to} stalled") from error
             left -= len(chunk)
