@@ -41,6 +41,7 @@ from api.rest.names import NameRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
 from api.rest.operations.health import HealthRoutes
+from api.rest.operations.links import LinkRoutes
 from api.rest.operations.nodes import NodeRoutes
 from api.rest.operations.recovery import RecoveryRoutes
 from api.rest.operations.rejoin import RejoinRoutes
@@ -155,6 +156,7 @@ def create_app(
         HookRoutes(service, config).router,
         SnapshotRoutes(service).router,
         BucketRoutes(service).router,
+        LinkRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]
     if integrity is not None:

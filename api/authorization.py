@@ -139,6 +139,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ADMIN,
     ("GET", "/-/bucket/unneeded/{prefix}"): ADMIN,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ADMIN,
+    ("GET", "/-/links"): ADMIN,
+    ("GET", "/-/links/{node}/rates"): ADMIN,
     ("GET", "/-/upgrade"): ADMIN,
     ("POST", "/-/upgrade/finalize"): ADMIN,
     ("GET", "/scrub"): ADMIN,

@@ -11,6 +11,7 @@ from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.sign_ins import SignIns
+from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
@@ -75,6 +76,7 @@ class Service:
     sign_ins: SignIns
     overview: NodeOverview
     nodes: NodeService
+    links: LinkSurvey
     upgrade: Upgrade
     outposts: OutpostService
     recovery: RecoveryService

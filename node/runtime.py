@@ -63,6 +63,7 @@ from node.ports.journal import Journal
 from node.ports.large_files import Bucket
 from node.ports.list_index import IndexFolder
 from node.ports.objects import ObjectStore
+from node.ports.sockets import Sockets
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
 from node.ports.uses import UseFile
@@ -91,6 +92,7 @@ from node.service.admin.lists import ListWriter
 from node.service.admin.part_removal import PartRemoval
 from node.service.admin.sign_ins import SignIns
 from node.service.cluster.delegated import DelegatedWrites
+from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
@@ -175,6 +177,7 @@ class Adapters:
     index_folder: IndexFolder | None = None
     identity: ClusterIdentity | None = None
     show_voucher: ShowVoucher | None = None
+    sockets: Sockets | None = None
 
 
 class Runtime:
@@ -585,6 +588,7 @@ class Health:
         access = placement.access
         bucket = adapters.bucket
         self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
+        self.links = LinkSurvey(cluster.peers, adapters.direct, adapters.sockets)
         self.network = SickNetwork(env.config.me, cluster.peers, adapters.direct, base.tasks)
         lag_detector = placement.lag_detector
         self.degradation = degradation = Degradation(
@@ -842,6 +846,7 @@ def _client_service(
     locks = LockService(env, reads, writes, access)
     return Service(
         status=health.status,
+        links=health.links,
         access=access,
         last_uses=placement.last_uses,
         routing=NodeRouting(

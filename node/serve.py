@@ -42,6 +42,7 @@ from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.catalog.nodes import NodeRecord
 from node.common.logs import configure
+from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.text.files import InvalidFile
 from node.config import Config, plain
@@ -230,6 +231,7 @@ async def _live(
         bucket=_bucket(config),
         nodes=nodes,
         identity=identity,
+        sockets=SystemSockets(),
         show_voucher=network.http_peers.show_voucher,
         probe=partial(_probe, config, keys.signer, epochs),
     )

@@ -14,7 +14,6 @@ secret for each address. Without a wallet, as in tests of an open cluster, no cr
 import json
 import select
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -30,6 +29,7 @@ from node.client import trust
 from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
+from node.client.threads import in_threads
 from node.protocol.model.reasons import Reason
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
@@ -446,13 +446,12 @@ def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> 
     return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
 
 
-def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+def at_once(
+    call: Callable[[Item], Result], items: Sequence[Item], threads_max: int = 16
+) -> list[Result]:
     """Applies the function to all items in parallel, and returns the results in the order of the
     items."""
-    if not items:
-        return []
-    with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:
-        return list(pool.map(call, items))
+    return in_threads(call, items, threads_max)
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:

@@ -279,6 +279,9 @@ class Heartbeats:
         peer = self._table.get(node)
         return peer is not None and peer.answers and (peer.last_seen_at or 0.0) > since
 
+    def has_pinged_since(self, node: NodeId, since: float) -> bool:
+        return node in self._table and self._table[node].pinged_back_at > since
+
     def asked_at(self, node: NodeId) -> Instant:
         """Returns when the latest heartbeat was sent to ``node``.
         Within ``on_pong``, this is the heartbeat just answered."""

@@ -148,6 +148,8 @@ TABLE = {
     ("GET", "/snapshots/{owner}/{repo}/files/{sha256}"): ROOTS,
     ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
+    ("GET", "/-/links"): ROOTS,
+    ("GET", "/-/links/{node}/rates"): ROOTS,
     ("GET", "/-/upgrade"): ROOTS,
     ("POST", "/-/upgrade/finalize"): ROOTS,
     ("GET", "/scrub"): ROOTS,
@@ -190,7 +192,7 @@ async def three_repositories() -> FakeService:
     for name in ("acme/web", "acme/open", "eve/secret"):
         await made.create(RepositoryName.parse(name), by=Credential(), head=None, key=None)
     made.access = FakeAccess(WORLD)
-    vars(made).update(snapshots=Anything(), files=Anything())
+    vars(made).update(snapshots=Anything(), files=Anything(), links=Anything())
     return made
 
 

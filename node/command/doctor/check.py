@@ -24,6 +24,8 @@ Compared = Literal[
 ]
 """The fields of a health report by which checks group the nodes."""
 LOSSES_SHOWN = 50
+NAMES_SHOWN = 4
+NODES_AT_ONCE = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -94,6 +96,12 @@ class Check:
                 *(NodeCommand(node.id, node.installation.place, each) for each in commands),
             ),
         )
+
+
+def listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_SHOWN
+    shown = ", ".join(names[:NAMES_SHOWN])
+    return f"{shown} and {more} more" if more > 0 else shown
 
 
 def is_here(node: ClusterNode) -> bool:

@@ -22,6 +22,10 @@ _DEGRADED = {
             "or raise the volume's limits; the node resumes by itself"
         ),
     ),
+    "network": (
+        "problem",
+        "see the findings about links, and docs/run/network.md; the node resumes by itself",
+    ),
     "behind": (
         "note",
         "wait; if its versions in gitquorum status do not rise, check its network and log",

@@ -1,4 +1,7 @@
-"""Runs the checks that apply, and prints the results."""
+"""Runs the checks that apply, and prints the results.
+
+The checks run in a thread, so that no wait of theirs can outlast ``LIMIT_S``.
+"""
 
 import os
 import shlex
@@ -13,6 +16,7 @@ from rich.console import Group
 
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent
+from node.client.threads import ends_within
 from node.command.cluster.availability import Availability
 from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
@@ -20,6 +24,7 @@ from node.command.doctor import (
     alerts,
     clocks,
     disks,
+    dns,
     founding,
     incomplete,
     journals,
@@ -29,6 +34,7 @@ from node.command.doctor import (
     network,
     nodes,
     outposts,
+    rates,
     recovery,
     rotation,
     running,
@@ -37,6 +43,7 @@ from node.command.doctor import (
     webhooks,
 )
 from node.command.doctor.check import Check, Statuses, by_answer, shown_losses
+from node.command.doctor.links import LinkTests
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.command.local.init import PORT
@@ -46,6 +53,7 @@ from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
 from node.common.text.printable import printable
 
+LIMIT_S = 25.0
 RECHECK_S = 2.0
 
 _CHECK_LOGIN = "check the URL and the network, and your login: gitquorum whoami"
@@ -97,10 +105,32 @@ def doctor(
         bool, typer.Option("--all", help="Check every repository, however long that takes.")
     ] = False,
 ) -> None:
-    """Check the cluster for problems, and show how to fix them."""
+    """Check the cluster for problems, and show how to fix them. Ends within 25 seconds."""
+    growing = list[Check]()
+    has_ended = ends_within(None if every else LIMIT_S, lambda: _check(home, growing, every=every))
+    findings = growing.copy()
+    if not has_ended:
+        detail = f"unknown: the checks that are not listed here did not end within {LIMIT_S:g} s"
+        fix = "solve the other problems, or run without a time limit: gitquorum doctor --all"
+        findings.append(Check("time limit", "problem", detail, fix))
+
+    findings = [
+        replace(each, commands=tuple(_for_folder(home, line) for line in each.commands))
+        for each in findings
+    ]
+    remote = isinstance(home, RemoteHome)
+    output.result([asdict(finding) for finding in findings], _text(findings, remote=remote))
+    problems = sum(finding.state == "problem" for finding in findings)
+    if problems:
+        raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
+
+
+def _check(home: Home, findings: list[Check], *, every: bool) -> None:
+    """Adds to ``findings`` check by check, so that the time limit loses no result."""
     remote = isinstance(home, RemoteHome)
     removed = list[ClusterNode]()
-    findings = [] if remote else [finding for check in _MACHINE for finding in check()]
+    if not remote:
+        findings += [finding for check in _MACHINE for finding in check()]
     # Only gitquorum up starts a broker on this machine.
     if not remote and not home.config.is_file():
         findings += machine.broker_available()
@@ -110,7 +140,7 @@ def doctor(
         try:
             cluster = home.load()
         except (NodeSilent, CommandError) as error:
-            findings = [Check("nodes", "problem", str(error), _CHECK_LOGIN)]
+            findings.append(Check("nodes", "problem", str(error), _CHECK_LOGIN))
     elif home.exists:
         cluster, removed = _without_removed(home.load())
         present = replace(cluster, nodes=tuple(node for node in cluster.nodes if not is_lost(node)))
@@ -127,19 +157,11 @@ def doctor(
         findings += _without_cluster(home)
 
     if cluster is not None:
+        findings += dns.names_resolve_here(cluster)
         findings += _of_files(home, cluster)
-        findings += _of_nodes(home, cluster, findings, every=every)
+        _check_nodes(home, cluster, findings, every=every)
     healthy = all(each.state != "problem" for each in findings)
     findings += [nodes.removed(node, healthy=healthy) for node in removed]
-
-    findings = [
-        replace(each, commands=tuple(_for_folder(home, line) for line in each.commands))
-        for each in findings
-    ]
-    output.result([asdict(finding) for finding in findings], _text(findings, remote=remote))
-    problems = sum(finding.state == "problem" for finding in findings)
-    if problems:
-        raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
 
 
 def _without_cluster(home: Home) -> list[Check]:
@@ -186,25 +208,28 @@ def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
     return replace(cluster, nodes=members), removed
 
 
-def _of_nodes(
-    home: Home, cluster: Cluster, earlier: Sequence[Check], *, every: bool = False
-) -> list[Check]:
+def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: bool) -> None:
     """Runs the checks that query the nodes. The recovery advice depends on the earlier findings."""
-    link_down = any(each.check == "link" for each in earlier)
+    link_down = any(each.check == "link" for each in found)
     statuses = _statuses(home, cluster, link_down=link_down)
-    removed = network.key_accepted(home, statuses)
-    if removed:
-        return removed
-    found = founding.one_cluster(statuses)
-    if any(each.state == "problem" for each in found):
-        return found
+    identity = network.key_accepted(home, statuses) or founding.one_cluster(statuses)
+    found += identity
+    if any(each.state == "problem" for each in identity):
+        return
+
+    sound = set[tuple[str, str]]()
+    if not link_down:
+        links = LinkTests.run(statuses)
+        links.note_running_nodes()
+        found += links.findings()
+        sound = links.sound
 
     for check in _NODES:
         found += [each for each in check(statuses) if not (link_down and each.check == "peers")]
     found += network.moved_back(home, statuses)
     found += incomplete.repositories_complete(statuses, every=every)
 
-    problems = [each for each in (*earlier, *found) if each.state == "problem"]
+    problems = [each for each in found if each.state == "problem"]
     full = {
         node.id: state["reason"] or "" for node, state in statuses.items() if nodes.is_full(state)
     }
@@ -234,7 +259,7 @@ def _of_nodes(
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
-    return found
+    found += rates.rates_suffice(statuses, sound)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

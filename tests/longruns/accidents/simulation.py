@@ -78,7 +78,7 @@ class Simulation:
             # Waiting for a real program, such as git, must not advance the simulated time by
             # however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
-            rest: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
+            rest: {"in_threads": _in_turn, "HTTPSConnection": _without_tls},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {
                 "running": self._running,
@@ -226,13 +226,9 @@ def _without_tls(*arguments, context, **options):
     return HTTPConnection(*arguments, **options)
 
 
-class _SerialExecutor(ExitStack):
+def _in_turn(call, items, threads_max):
     """Stands in for a pool of threads."""
-
-    map = map
-
-    def __init__(self, max_workers):
-        super().__init__()
+    return list(map(call, items))
 
 
 class _KeyedNetwork(Network):
@@ -244,8 +240,8 @@ class _KeyedNetwork(Network):
         self.probed = set()
         self._machines = machines
 
-    async def carry(self, sender, to, message):
-        receiver = await super().carry(sender, to, message)
+    async def carry(self, sender, to, message, payload=b""):
+        receiver = await super().carry(sender, to, message, payload)
         self.log.clear()
         known = (
             self._machines[to].runtime.nodes.public_keys.get(sender, ())

@@ -36,6 +36,8 @@ from node.protocol.messages import (
     InlinePack,
     Keepalives,
     KeepalivesSeen,
+    LinkProbe,
+    LinkReport,
     MakeCopy,
     Message,
     Ping,
@@ -178,6 +180,8 @@ EVERY_KIND: tuple[Message, ...] = (
     Commit(REPO, VOTERS.digest, CHANGE.position, CERTIFICATE),
     Keepalives(((REPO, CERTIFICATE.ballot),)),
     KeepalivesSeen(),
+    LinkProbe(bytes(3), 3, call_back=True),
+    LinkReport(bytes(3), called_back=True),
     Promise(
         REPO,
         VOTERS.digest,
