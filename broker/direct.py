@@ -4,32 +4,44 @@
 envelope. If no broker is working, ``DirectTransport`` sends the protocol's messages over HTTP too.
 The server half is ``direct_server.py``, which shares the front end's port.
 
-Every message is idempotent, so it is resent once if the peer was just closing the connection.
+Every message is idempotent, so it is resent once, on a new connection, if its connection is lost.
+A request's timeout counts only the time in which neither it nor its answer is moving.
 """
 
 import asyncio
 import logging
 from collections import defaultdict, deque
-from collections.abc import AsyncIterator, Awaitable, Collection, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing
 from functools import cache, partial
 from ssl import SSLContext
 from typing import cast
 
 from broker.codec import Codec, EnvelopeRefused, Opened, Sealed
-from broker.http_peer import Dropped, HttpPeer
+from broker.http_peer import SMALL_BYTES, Dropped, HttpPeer
 from broker.kinds import BY_MESSAGE, BY_WORD, HEADER_BYTES_MAX, REQUEST_BYTES_MAX, REQUESTS
-from node.common.resolver import Hints
+from node.common.connection_watch import LATER_S
+from node.common.dialer import Dialer
 from node.common.tasks import cancel_all
 from node.crypto.peer_tls import PeerTls
 from node.crypto.tls import peer_context, unverified_context
 from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NoAnswer, PeerUnreachable, TransportError
 from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, Answers, MessageSink, TaggedMessage
-from node.protocol.messages import AnyDownload, Commit, DirectReply, DirectRequest, Message, Query
+from node.protocol.messages import (
+    AnyDownload,
+    Commit,
+    DirectReply,
+    DirectRequest,
+    Message,
+    Prepare,
+    Query,
+)
 from node.protocol.model.ids import NodeId
 
 OUTSTANDING_MAX = 4096
+TRANSFER_S_MAX = 600.0
+"""How long progress may prolong a request. The largest page takes 200 s at 2 Mbit/s."""
 HOLD_S = 1.0
 """How long a response is held open, so that it can carry messages (usually the reply) back to the
 requesting peer."""
@@ -37,6 +49,8 @@ HELD_MAX = 8
 """How many responses to one peer may wait for outgoing messages.
 A higher limit would leave no connections for queries."""
 SEND_TIMEOUT_S = HOLD_S + 2.0
+LARGE_SEND_TIMEOUT_S = HOLD_S + LATER_S
+"""Lets TCP resume a large envelope after a short outage."""
 STOP_S = 0.5
 """How long a stopping node continues to send pending messages, usually its last votes."""
 
@@ -52,12 +66,12 @@ class HttpPeers:
         urls: Mapping[NodeId, str],
         budget: RetryBudget | None = None,
         mutual: PeerTls | None = None,
-        hints: Hints | None = None,
+        dialer: Dialer | None = None,
     ) -> None:
         """``urls`` maps members to URLs; this node's URL is ignored. Connects on first use.
         ``budget`` limits retries."""
         self._budget = budget
-        self._hints = hints
+        self._dialer = dialer or Dialer()
         self.codec = codec
         self._mutual = mutual
         self._by_authorities = cache(peer_context)
@@ -92,7 +106,7 @@ class HttpPeers:
             self._closing.add(task)
             task.add_done_callback(self._closing.discard)
         for node, url in self._urls.items() - before.items():
-            self._connections[node] = HttpPeer(node, url, partial(self.tls, node), self._hints)
+            self._connections[node] = HttpPeer(node, url, partial(self.tls, node), self._dialer)
 
     async def request(self, to: NodeId, message: DirectRequest, *, timeout_s: float) -> DirectReply:
         sealed = self._seal(to, message)
@@ -129,11 +143,21 @@ class HttpPeers:
             raise PeerUnreachable("this node is stopping")
         if self._outstanding >= OUTSTANDING_MAX:
             raise PeerUnreachable("transport overloaded")
+        clock = asyncio.get_running_loop().time
+        began_at = clock()
+
+        def prolong() -> None:
+            if not deadline.expired():
+                deadline.reschedule(min(clock(), began_at + TRANSFER_S_MAX) + timeout_s)
+
         self._outstanding += 1
         try:
-            async with asyncio.timeout(timeout_s):
-                return await self._post(sealed, word, answer_bytes_max + HEADER_BYTES_MAX)
+            async with asyncio.timeout(timeout_s) as deadline:
+                return await self._post(sealed, word, answer_bytes_max + HEADER_BYTES_MAX, prolong)
         except TimeoutError as error:
+            if sealed.receiver in self._connections:
+                # A connection that has worked since then stays, so overload causes few handshakes.
+                self._connections[sealed.receiver].doubt(idle_since=began_at)
             raise NoAnswer(f"no answer from {sealed.receiver} within {timeout_s:.1f} s") from error
         finally:
             self._outstanding -= 1
@@ -143,7 +167,7 @@ class HttpPeers:
         Skips TLS verification, as the voucher and the reply are signed and not secret."""
         if to not in self._urls or self._stopped:
             raise PeerUnreachable(f"{to} is not a peer")
-        async with aclosing(HttpPeer(to, self._urls[to], unverified_context)) as peer:
+        async with aclosing(HttpPeer(to, self._urls[to], unverified_context, self._dialer)) as peer:
             return await peer.post(VOUCHER, voucher, VOUCHER_BYTES_MAX)
 
     async def download(
@@ -176,19 +200,25 @@ class HttpPeers:
         except EnvelopeRefused as refusal:
             raise PeerUnreachable(str(refusal)) from refusal
 
-    async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> bytes:
+    async def _post(
+        self, sealed: Sealed, word: str, answer_bytes_max: int, on_progress: Callable[[], None]
+    ) -> bytes:
+        def post(*, retry: bool) -> Awaitable[bytes]:
+            return self._connected(sealed.receiver).post(
+                word, sealed.data, answer_bytes_max, retry=retry, on_progress=on_progress
+            )
+
         try:
-            return await self._connected(sealed.receiver).post(word, sealed.data, answer_bytes_max)
+            return await post(retry=False)
         except Dropped:
-            # Most likely an idle connection that the peer was just closing.
+            # Most likely the peer was just closing the connection, or a firewall has forgotten it.
             if self._budget is not None and not self._budget.try_spend():
                 raise
         try:
-            peer = self._connected(sealed.receiver)
-            return await peer.post(word, sealed.data, answer_bytes_max, retry=True)
+            return await post(retry=True)
         except (Dropped, PeerUnreachable) as error:
             # Even though the retry failed, the peer may have received the first request.
-            reason = f"{sealed.receiver} closed the connection, and the retry failed: {error}"
+            reason = f"the connection to {sealed.receiver} was lost, and the retry failed: {error}"
             wrong_version = isinstance(error, PeerUnreachable) and error.wrong_version
             raise NoAnswer(reason, wrong_version=wrong_version) from error
 
@@ -235,6 +265,8 @@ class DirectTransport:
         self._held: dict[NodeId, deque[asyncio.Future[bytes]]] = defaultdict(deque)
         """The open responses to each peer, oldest first.
         Each response waits for an outgoing message."""
+        self._large: dict[asyncio.Task[None], Sealed] = {}
+        """The large envelopes that are being sent."""
 
     def __repr__(self) -> str:
         return f"<DirectTransport {self._codec.me}: {self.detail}>"
@@ -276,6 +308,7 @@ class DirectTransport:
             raise PeerUnreachable(f"{to} is not a peer")
         if len(self._sending) >= OUTSTANDING_MAX:
             raise PeerUnreachable("transport overloaded")
+        messages = [tagged for tagged in messages if not self._is_in_transit(to, tagged.message)]
         for sealed in self._codec.seal_all(to, messages):
             held = self._held[to]
             if held and not any(isinstance(tagged.message, Commit) for tagged in sealed.messages):
@@ -284,12 +317,26 @@ class DirectTransport:
                 task = asyncio.create_task(self._send(sealed))
                 self._sending.add(task)
                 task.add_done_callback(self._sending.discard)
+                if len(sealed.data) > SMALL_BYTES:
+                    self._large[task] = sealed
+                    task.add_done_callback(self._large.pop)
+
+    def _is_in_transit(self, to: NodeId, message: Message) -> bool:
+        """Whether this repeats a large prepare that is still being sent. A second copy would only
+        slow down the first."""
+        return isinstance(message, Prepare) and any(
+            tagged.message == message
+            for sealed in self._large.values()
+            if sealed.receiver == to
+            for tagged in sealed.messages
+        )
 
     async def _send(self, sealed: Sealed) -> None:
         loop = asyncio.get_running_loop()
         sent_at = loop.time()
+        timeout_s = LARGE_SEND_TIMEOUT_S if len(sealed.data) > SMALL_BYTES else SEND_TIMEOUT_S
         try:
-            data = await self._peers.exchange(sealed, REQUESTS, REQUEST_BYTES_MAX, SEND_TIMEOUT_S)
+            data = await self._peers.exchange(sealed, REQUESTS, REQUEST_BYTES_MAX, timeout_s)
             opened = self._codec.open(data) if data else None
         except EnvelopeRefused as refusal:
             _log.warning("mail of %s refused: %s", sealed.receiver, refusal)

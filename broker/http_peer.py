@@ -2,7 +2,7 @@
 whether it is sent again.
 
 Each kind of traffic has a pool of its own, so that slow bulk requests do not keep a ping or a
-prepare waiting for a connection.
+prepare waiting for a connection. Each request's connection is watched (``connection_watch.py``).
 """
 
 import asyncio
@@ -14,8 +14,10 @@ from ssl import SSLContext
 
 import aiohttp
 from aiohttp.connector import Connection
+from yarl import URL
 
-from node.common.resolver import HintedResolver, Hints
+from node.common.connection_watch import LATER_S, ConnectionWatch
+from node.common.dialer import Dialer, watched_by
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
@@ -27,18 +29,24 @@ CONNECTIONS = {
     "stage-file": 48,
     "download": 16,
     "download-file": 48,
-    "retry": 64,
+    "large": 64,
 }
-"""The size of each pool.
-``retry`` never reuses a connection: if one idle connection was dead, the others may be too."""
+"""The size of each pool."""
 _POOLS = {
     "stage": "bulk",
     "history": "bulk",
     "make-copy": "bulk",
     "delegate": "delegate",
     "stage-file": "stage-file",
+    "snapshot": "large",
+    "acceptor-records": "large",
+    "uploads": "large",
 }
+SMALL_BYTES = 16 * 1024
+"""A larger request does not use the pool ``quick``."""
 CONNECT_TIMEOUT_S = 2.0
+RECONNECT_TIMEOUT_S = LATER_S
+"""A retry outlasts the same outages as the connection that it replaces would have."""
 IDLE_S = 12.0
 """The idle timeout of a connection.
 It is below every ``Config.idle_timeout_s``, so this side closes first."""
@@ -47,12 +55,14 @@ TURN_S = 60.0
 CHUNK_BYTES = 256 * 1024
 REFUSAL_BYTES_MAX = 4096
 """How many bytes of a response are read if its status is not 200."""
+PROBLEM = "application/problem+json"
 
 _log = logging.getLogger(__name__)
 
 
 class Dropped(NoAnswer):
-    """The connection closed before the response's headers had arrived."""
+    """The connection closed before the response's headers had arrived, or TCP got no answer on it.
+    The next request uses a new connection."""
 
 
 class HttpPeer:
@@ -60,7 +70,7 @@ class HttpPeer:
     otherwise ``NoAnswer``."""
 
     def __init__(
-        self, name: str, url: str, tls: Callable[[], SSLContext], hints: Hints | None = None
+        self, name: str, url: str, tls: Callable[[], SSLContext], dialer: Dialer | None = None
     ) -> None:
         """``url`` is already validated by ``node.config``; ``tls`` is for ``https://``.
         Connects on first use."""
@@ -68,19 +78,27 @@ class HttpPeer:
         self._url = url
         self._tls = tls if url.startswith("https:") else None
         self._sessions: dict[str, aiohttp.ClientSession] = {}
-        self._hints = hints
+        self._dialer = dialer or Dialer()
         self._closed = False
 
     async def post(
-        self, word: str, body: bytes, answer_bytes_max: int, *, retry: bool = False
+        self,
+        word: str,
+        body: bytes,
+        answer_bytes_max: int,
+        *,
+        retry: bool = False,
+        on_progress: Callable[[], None] = lambda: None,
     ) -> bytes:
-        """Returns the body of the response.
+        """Returns the body of the response. Calls ``on_progress`` while either body is moving.
         The caller sets the time limit, and may cancel at any moment."""
-        pool = "retry" if retry else _POOLS.get(word, "quick")
-        timeout = aiohttp.ClientTimeout(sock_connect=CONNECT_TIMEOUT_S)
+        pool = _POOLS.get(word, "quick" if len(body) <= SMALL_BYTES else "large")
+        connect_s = RECONNECT_TIMEOUT_S if retry else CONNECT_TIMEOUT_S
+        timeout = aiohttp.ClientTimeout(sock_connect=connect_s)
+        watch = ConnectionWatch(self._dialer.first_s, on_progress=on_progress)
         answer = bytearray()
         try:
-            async with await self._send(pool, word, body, timeout) as response:
+            async with await self._send(pool, word, body, timeout, watch) as response:
                 while chunk := await response.content.readany():
                     answer += chunk
                     if len(answer) > answer_bytes_max:
@@ -89,18 +107,23 @@ class HttpPeer:
                             f"more than {answer_bytes_max} bytes"
                         )
         except aiohttp.ClientError as error:
-            raise self._mapped(error) from error
+            raise self._mapped(error, watch) from error
         return bytes(answer)
 
     async def download(self, word: str, body: bytes, stall_s: float) -> AsyncGenerator[bytes, None]:
+        watch = ConnectionWatch(self._dialer.first_s)
         try:
-            async with await self._start_download(word, body, stall_s) as response:
+            async with await self._start_download(word, body, stall_s, watch) as response:
                 # The other iterators copy to join and split chunks.
                 async for chunk, _ in response.content.iter_chunks():
                     if chunk:
                         yield chunk
         except (TimeoutError, aiohttp.ClientError) as error:
-            raise self._mapped(error) from error
+            raise self._mapped(error, watch) from error
+
+    def doubt(self, idle_since: float | None = None) -> None:
+        """See ``Dialer.doubt``."""
+        self._dialer.doubt(URL(self._url), idle_since)
 
     async def aclose(self) -> None:
         """Closes all connections, which ends the running requests.
@@ -110,38 +133,52 @@ class HttpPeer:
         await asyncio.shield(asyncio.gather(*closes))
 
     async def _start_download(
-        self, word: str, body: bytes, stall_s: float
+        self, word: str, body: bytes, stall_s: float, watch: ConnectionWatch
     ) -> aiohttp.ClientResponse:
-        """Starts a download, and retries after a spurious timeout. aiohttp 3.14 may leave a read
-        timer running on an idle connection. That timer makes the next download on the connection
-        fail at once, and the connection is then closed."""
-        timeout = aiohttp.ClientTimeout(
-            connect=TURN_S, sock_connect=CONNECT_TIMEOUT_S, sock_read=stall_s
-        )
+        """Starts a download, and retries once if the connection is dropped.
+
+        It also retries after a spurious timeout. aiohttp 3.14 may leave a read timer running on an
+        idle connection. That timer makes the next download on the connection fail at once, and the
+        connection is then closed."""
+
+        async def send(connect_s: float) -> aiohttp.ClientResponse:
+            timeout = aiohttp.ClientTimeout(
+                connect=TURN_S, sock_connect=connect_s, sock_read=stall_s
+            )
+            return await self._send(word, word, body, timeout, watch)
+
         clock = asyncio.get_running_loop().time
         due_at = clock() + stall_s
         for _ in range(CONNECTIONS[word]):
             try:
-                return await self._send(word, word, body, timeout)
+                return await send(CONNECT_TIMEOUT_S)
+            except Dropped:
+                break
             except aiohttp.SocketTimeoutError:
                 if clock() >= due_at:
                     raise
-        return await self._send(word, word, body, timeout)
+        return await send(RECONNECT_TIMEOUT_S)
 
     async def _send(
-        self, pool: str, word: str, body: bytes, timeout: aiohttp.ClientTimeout
+        self,
+        pool: str,
+        word: str,
+        body: bytes,
+        timeout: aiohttp.ClientTimeout,
+        watch: ConnectionWatch,
     ) -> aiohttp.ClientResponse:
         """Returns a response with status 200."""
         # A file is sent only as fast as the peer reads it.
         data = body if len(body) <= CHUNK_BYTES else BytesIO(body)
         try:
-            response = await self._session(pool).post(
-                f"{self._url}/replicate/{word}",
-                data=data,
-                timeout=timeout,
-                allow_redirects=False,
-                ssl=self._tls() if self._tls else True,
-            )
+            with watched_by(watch):
+                response = await self._session(pool).post(
+                    f"{self._url}/replicate/{word}",
+                    data=data,
+                    timeout=timeout,
+                    allow_redirects=False,
+                    ssl=self._tls() if self._tls else True,
+                )
         except (
             aiohttp.ClientConnectorError,
             aiohttp.ConnectionTimeoutError,
@@ -155,7 +192,8 @@ class HttpPeer:
             aiohttp.ClientOSError,
             aiohttp.ClientConnectionResetError,
         ) as error:
-            raise Dropped(f"{self._name} did not answer: {error}") from error
+            self.doubt()
+            raise Dropped(str(self._mapped(error, watch))) from error
 
         status = response.status
         if status == 200:
@@ -165,7 +203,7 @@ class HttpPeer:
                 start = await response.content.readexactly(REFUSAL_BYTES_MAX)
             except asyncio.IncompleteReadError as short:
                 start = short.partial
-        raise _refusal(self._name, word, status, start)
+        raise _refusal(self._name, word, status, start, response.content_type)
 
     def _session(self, pool: str) -> aiohttp.ClientSession:
         if self._closed:
@@ -173,15 +211,8 @@ class HttpPeer:
                 f"{self._name} cannot be reached: this node is stopping, or the address has changed"
             )
         if pool not in self._sessions:  # aiohttp must be built inside the loop that it works on
-            idle_s = None if pool == "retry" else IDLE_S
             self._sessions[pool] = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(
-                    limit=CONNECTIONS[pool],
-                    force_close=not idle_s,
-                    keepalive_timeout=idle_s,
-                    use_dns_cache=False,
-                    resolver=HintedResolver(self._hints),
-                ),
+                connector=self._dialer.pool(limit=CONNECTIONS[pool], idle_s=IDLE_S),
                 headers={"Content-Type": "application/json"},
                 skip_auto_headers=("Accept-Encoding",),
                 auto_decompress=False,
@@ -190,7 +221,9 @@ class HttpPeer:
             )
         return self._sessions[pool]
 
-    def _mapped(self, error: Exception) -> NoAnswer:
+    def _mapped(self, error: Exception, watch: ConnectionWatch) -> NoAnswer:
+        if watch.lost:
+            return Dropped(f"{self._name} did not answer: the connection timed out")
         return NoAnswer(f"{self._name} did not answer: {str(error) or type(error).__name__}")
 
 
@@ -202,11 +235,17 @@ def _why_not_connected(error: Exception) -> str:
     return str(error)
 
 
-def _refusal(peer: str, word: str, status: int, body: bytes) -> PeerUnreachable | NoAnswer:
-    """Converts an HTTP status to an error. 4xx and 503 are definite refusals.
-    Other statuses leave the outcome uncertain."""
+def _refusal(
+    peer: str, word: str, status: int, body: bytes, content_type: str = PROBLEM
+) -> PeerUnreachable | NoAnswer:
+    """Converts an HTTP status to an error. 4xx and a node's own 503 are definite refusals. Other
+    statuses leave the outcome uncertain.
+
+    A proxy also answers 503 if the peer dies after it got the request. For a ping that makes no
+    difference, so the peer is suspected at once, as if it had refused the connection."""
     said = f"{peer} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
-    certain = 400 <= status < 500 or status == 503
+    unavailable = status == 503 and (content_type == PROBLEM or word == "ping")
+    certain = 400 <= status < 500 or unavailable
     # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the
     # colon.
     wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')

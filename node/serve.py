@@ -41,6 +41,7 @@ from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.catalog.nodes import NodeRecord
+from node.common.dialer import Dialer
 from node.common.logs import configure
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.text.files import InvalidFile
@@ -282,12 +283,13 @@ class _Network:
             config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels
         )
         self.mutual = PeerTls(signer.private, signer.public_keys) if keys.certificate else None
+        self.dialer = Dialer(nodes.hints, first_s=config.suspect_after_s / 2)
         self.http_peers = HttpPeers(
             codec,
             nodes.urls,
             budget,
             None if config.mutual_tls == "off" else self.mutual,
-            nodes.hints,
+            self.dialer,
         )
         nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
         self._over_http = DirectTransport(codec, self.http_peers)
@@ -337,7 +339,7 @@ class _FrontEnd:
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)
-        upstream = Upstream(service.routing, network.http_peers.tls, runtime.nodes.hints)
+        upstream = Upstream(service.routing, network.http_peers.tls, network.dialer)
         ssh = SshContext(
             service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream
         )

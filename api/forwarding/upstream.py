@@ -3,7 +3,8 @@ is safe.
 
 The body is sent only after ``100 Continue``. So a voter that is down, frozen, overloaded or
 replaced never gets the body, and the next voter can be tried. Once a body has been sent, the
-outcome is unknown unless the voter answers.
+outcome is unknown unless the voter answers. If only the connection was lost, and the voter has
+certainly not acted, the same voter is first tried again on a new connection.
 
 A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines
 the offer before reading or doing anything. If no voter accepts, the request goes to the first voter
@@ -26,7 +27,8 @@ from yarl import URL
 
 from api.problems import problem
 from api.request_log import log_entry_of
-from node.common.resolver import HintedResolver, Hints
+from node.common.connection_watch import ConnectionWatch
+from node.common.dialer import Dialer, watched_by
 from node.ports.errors import ReadUnavailable
 from node.protocol.model.ids import NodeId, RepoId, TxnId
 from node.service.routing import NodeRouting, RoutedRequest
@@ -42,6 +44,8 @@ CONNECT_S = 2.0
 IDLE_S = 12.0
 SILENT_S = 5.0
 """An accepted request is abandoned after its voter has appeared to be down for this long."""
+LOST_S = 15.0
+"""A request that cannot be repeated is abandoned after TCP has had no answer for this long."""
 STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
 PIECE_BYTES = 256 * 1024
@@ -50,6 +54,7 @@ HEADER_BYTES_MAX = 128 * 1024
 A ``Link`` header can repeat the request's URL four times, escaped."""
 
 _ERRORS = (aiohttp.ClientError, OSError)
+_NEVER_CONNECTED = (aiohttp.ClientConnectorError, aiohttp.ConnectionTimeoutError)
 
 
 class VoterLost(Exception):
@@ -97,11 +102,11 @@ class Upstream:
         self,
         routing: NodeRouting,
         tls: Callable[[NodeId], ssl.SSLContext | None],
-        hints: Hints | None = None,
+        dialer: Dialer | None = None,
     ) -> None:
         self.routing = routing
         self._tls = tls
-        self._hints = hints
+        self._dialer = dialer or Dialer()
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
         """The client sessions, keyed by whether they open a new connection for every request."""
 
@@ -119,7 +124,7 @@ class Upstream:
                 read.
         """
         failures: list[str] = []
-        async with aclosing(self._attempts(request)) as attempts:
+        async with aclosing(self._with_retries(request)) as attempts:
             async for attempt in attempts:
                 node = attempt.node
                 session = self._connections(fresh=attempt.acts_at_once)
@@ -127,22 +132,32 @@ class Upstream:
                 try:
                     async with attempt.watched(), await attempt.send(session, tls) as response:
                         if not attempt.refused(response):
-                            attempt.accepted = True
+                            attempt.accept()
                             yield response
                             return
                         failures.append(f"{node} refused it")
                 except _ERRORS as error:
                     if attempt.accepted or attempt.may_have_acted(error):
                         raise VoterLost(node, attempt.txn) from error
-                    failures.append(f"{node} did not answer")
+                    attempt.on_failure(error)
+                    if f"{node} did not answer" not in failures:
+                        failures.append(f"{node} did not answer")
         raise ReadUnavailable(
             f"no node that stores this repository accepted the request ({', '.join(failures)}); "
             "try again"
         )
 
+    async def _with_retries(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
+        async with aclosing(self._attempts(request)) as attempts:
+            async for attempt in attempts:
+                yield attempt
+                if attempt.dropped:
+                    attempt.renew()
+                    yield attempt
+
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         for node in request.stand_ins:
-            yield _Attempt(self.routing, node, request, offer=True)
+            yield _Attempt(self.routing, self._dialer, node, request, offer=True)
 
         last = request.node
         if last is None and not request.stand_ins:
@@ -150,7 +165,7 @@ class Upstream:
                 voters = self.routing.voters(request.repository, write=request.write)
                 async with aclosing(voters):
                     async for node in voters:
-                        attempt = _Attempt(self.routing, node, request, offer=True)
+                        attempt = _Attempt(self.routing, self._dialer, node, request, offer=True)
                         yield attempt
                         if last is None and attempt.declined:
                             last = node
@@ -158,7 +173,7 @@ class Upstream:
                 if last is None:
                     raise
         if last is not None:
-            yield _Attempt(self.routing, last, request, offer=False)
+            yield _Attempt(self.routing, self._dialer, last, request, offer=False)
 
     def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:
         """Returns the state, transaction ID and context of a request.
@@ -195,13 +210,7 @@ class Upstream:
         if fresh in self._sessions:
             return self._sessions[fresh]
         self._sessions[fresh] = aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(
-                limit=0,
-                force_close=fresh,
-                keepalive_timeout=None if fresh else IDLE_S,
-                use_dns_cache=False,
-                resolver=HintedResolver(self._hints),
-            ),
+            connector=self._dialer.pool(limit=0, idle_s=None if fresh else IDLE_S),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
@@ -227,40 +236,60 @@ class _Attempt:
     """One request to one voter."""
 
     def __init__(
-        self, routing: NodeRouting, node: NodeId, request: Outgoing, *, offer: bool
+        self, routing: NodeRouting, dialer: Dialer, node: NodeId, request: Outgoing, *, offer: bool
     ) -> None:
-        signed = f"{request.target} {request.context}".encode()
-        self._signature, self.txn = routing.sign(node, signed)
         self.accepted = False
         """Whether the voter has asked for the body, or has answered."""
         self.declined = False
+        self.dropped = False
+        """Whether the connection was lost before the voter accepted the request."""
         self.node = node
         self._offer = [(OFFER_HEADER, "write" if request.write else "read")] if offer else []
         self._routing = routing
         self._request = request
+        self._url = URL(routing.url(node))
+        self._dialer = dialer
+        self._watch = ConnectionWatch(dialer.first_s)
+        if self.acts_at_once:
+            self._watch = ConnectionWatch(LOST_S, LOST_S)
+        self.renew()
+
+    def renew(self) -> None:
+        """Signs the request. A signature is valid only once."""
+        signed = f"{self._request.target} {self._request.context}".encode()
+        self._signature, self.txn = self._routing.sign(self.node, signed)
+
+    def accept(self) -> None:
+        self.accepted = True
+        self._watch.first_s = self._watch.later_s = LOST_S
+
+    def on_failure(self, error: Exception) -> None:
+        connection_failed = isinstance(error, aiohttp.ClientConnectionError)
+        self.dropped = connection_failed and not isinstance(error, _NEVER_CONNECTED)
+        self._dialer.doubt(self._url)
 
     async def send(
         self, session: aiohttp.ClientSession, tls: ssl.SSLContext | None
     ) -> aiohttp.ClientResponse:
         request = self._request
-        node_url = str(URL(self._routing.url(self.node))).rstrip("/")
-        return await session.request(
-            request.method,
-            URL(f"{node_url}{PATH}{request.target}", encoded=True),
-            headers=[
-                *request.headers,
-                *self._offer,
-                (CONTEXT_HEADER, request.context),
-                (SIGNATURE_HEADER, self._signature),
-            ],
-            data=request.body and self._body(request.body),
-            expect100=request.body is not None,
-            allow_redirects=False,
-            ssl=tls or True,
-        )
+        with watched_by(self._watch):
+            return await session.request(
+                request.method,
+                URL(f"{str(self._url).rstrip('/')}{PATH}{request.target}", encoded=True),
+                headers=[
+                    *request.headers,
+                    *self._offer,
+                    (CONTEXT_HEADER, request.context),
+                    (SIGNATURE_HEADER, self._signature),
+                ],
+                data=request.body and self._body(request.body),
+                expect100=request.body is not None,
+                allow_redirects=False,
+                ssl=tls or True,
+            )
 
     async def _body(self, body: Callable[[], AsyncIterator[bytes]]) -> AsyncIterator[bytes]:
-        self.accepted = True
+        self.accept()
         async for piece in body():
             yield piece
 
@@ -279,8 +308,7 @@ class _Attempt:
         return True
 
     def may_have_acted(self, error: Exception) -> bool:
-        never_connected = aiohttp.ClientConnectorError | aiohttp.ConnectionTimeoutError
-        return self.acts_at_once and not isinstance(error, never_connected)
+        return self.acts_at_once and not isinstance(error, _NEVER_CONNECTED)
 
     @property
     def acts_at_once(self) -> bool:

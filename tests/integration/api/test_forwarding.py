@@ -22,6 +22,7 @@ from node.service.admin.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 from tests.support.cluster.harness import free_port_range, git
+from tests.support.firewall import forget
 from tests.support.in_process.forwarding import NODES, forwarding_site
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import Visitor
@@ -213,6 +214,18 @@ async def test_github_api_requests_are_forwarded(site):
         "new",
         "web",
     ]
+
+
+async def test_a_push_on_a_forgotten_connection_reaches_the_same_voter_on_a_new_one(site):
+    await call(site, "GET", f"/repos/{WEB}")
+    pool = site.ssh_contexts[site.outsider].upstream._connections(fresh=False).connector
+    ((idle, _),), *_ = pool._conns.values()
+    forget(idle.transport)
+    site.forwarded.clear()
+    await push(site, push_body("topic"))
+    # Only the voter's packets are dropped, so it sees both requests.
+    assert site.forwarded == [site.voters[0]] * 2
+    assert "topic" in await branches(site)
 
 
 async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(site, monkeypatch):

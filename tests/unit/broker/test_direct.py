@@ -16,7 +16,7 @@ from node.ports.transport import TaggedMessage
 from node.protocol.messages import Download
 from node.protocol.model.ids import NodeId
 from tests.support.in_process.runtime import simulated
-from tests.support.values.broker import claim, codec, keyrings, refused, tag_all
+from tests.support.values.broker import claim, codec, keyrings, prepare, refused, tag_all
 from tests.support.values.journal import REPO, pack
 
 ONE = NodeId("node-1")
@@ -181,6 +181,21 @@ async def test_stopping_waits_a_limited_time_for_unsent_messages(
     assert await waiting
     assert len(line.sent) == 1
     assert line.answered == answered
+
+
+@simulated
+@pytest.mark.parametrize(("pack_bytes", "copies"), [(100, 2), (100_000, 1)])
+async def test_a_large_prepare_is_not_sent_again_while_it_is_in_transit(pack_bytes, copies) -> None:
+    line = Line(takes_s=2.0)
+    transport = await transport_over(line)
+    for _ in range(2):
+        transport.post(TWO, tag_all(prepare(pack_bytes=pack_bytes)))
+        await asyncio.sleep(0.5)
+    assert len(line.sent) == copies
+    await asyncio.sleep(2.0)
+    transport.post(TWO, tag_all(prepare(pack_bytes=pack_bytes)))
+    await transport.stop()
+    assert len(line.sent) == copies + 1
 
 
 @pytest.mark.parametrize("reason", ["wrong version", "unknown kind"])

@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from broker.http_peer import CONNECTIONS, REFUSAL_BYTES_MAX, Dropped, HttpPeer
+from node.common.dialer import Dialer
 from node.crypto.tls import ServerCertificate, peer_context
 from node.ports.errors import NoAnswer, PeerUnreachable
 from tests.support.in_process.stalls import ignore_stalls
@@ -219,9 +220,9 @@ async def test_a_large_request_is_sent_only_as_fast_as_the_server_reads_it() -> 
     body = bytes(range(256)) * 40_000
     async with peer_of(server) as peer:
         assert await post(peer, body) == b"yes"
-        assert await post(peer, body[:5]) == b"yes"
+        assert await post(peer, body[::-1]) == b"yes"
     assert server.connections == 1
-    assert [request.partition(b"\r\n\r\n")[2] for request in server.requests] == [body, body[:5]]
+    assert [request.partition(b"\r\n\r\n")[2] for request in server.requests] == [body, body[::-1]]
 
 
 async def test_sending_stops_if_the_server_refuses_a_large_request_early() -> None:
@@ -299,14 +300,14 @@ async def test_a_hint_replaces_dns_but_not_the_check_of_the_certificate(
         Server(OK), "127.0.0.2", 0, ssl=ServerCertificate(certificate, key).context
     )
     port = server.sockets[0].getsockname()[1]
-    hints = dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",))
+    dialer = Dialer(dict.fromkeys(("localhost", "pod.invalid"), ("127.0.0.2",)))
     async with (
         server,
-        aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, hints)) as peer,
+        aclosing(HttpPeer("node-2", f"https://localhost:{port}", peer_context, dialer)) as peer,
     ):
         assert await post(peer) == b"yes"
         async with aclosing(
-            HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, hints)
+            HttpPeer("node-2", f"https://pod.invalid:{port}", peer_context, dialer)
         ) as misnamed:
             with pytest.raises(PeerUnreachable, match="certificate verify failed"):
                 await post(misnamed)
