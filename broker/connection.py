@@ -17,6 +17,7 @@ consumes on a new channel.
 import asyncio
 import logging
 import random
+import socket
 import ssl
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
@@ -29,6 +30,7 @@ from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServic
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
 from node.common.backoff import Backoff
+from node.common.resolver import addresses_of, family_of
 from node.common.text.hosts import url_host
 
 CONNECT_TIMEOUT_S = 4.0
@@ -102,12 +104,13 @@ class _Lookup:
 
 
 class _Services(_AsyncioIOServicesAdapter):
-    """pika's adapter for the asyncio event loop, with fixes for two pika bugs."""
+    """pika's adapter for the asyncio event loop, with fixes for two pika bugs.
+    It takes a broker's addresses from the node's cache."""
 
-    def _schedule_and_wrap_in_io_ref(
-        self, coro: Awaitable[Any], on_done: Callable[[Any], None]
+    def getaddrinfo(
+        self, host: str, port: int, on_done: Callable[..., None], *_: Any, **__: Any
     ) -> Any:
-        return _Lookup(coro, on_done)
+        return _Lookup(_address_records(host, port), on_done)
 
     def create_streaming_connection(self, *arguments: Any, **named: Any) -> Any:
         """Fails at once if the broker resets a new connection.
@@ -116,6 +119,14 @@ class _Services(_AsyncioIOServicesAdapter):
             return super().create_streaming_connection(*arguments, **named)
         except ValueError as error:
             return self.call_later(0, partial(named["on_done"], error.__context__ or error))
+
+
+async def _address_records(host: str, port: int) -> list[tuple[Any, ...]]:
+    """Returns what ``socket.getaddrinfo`` would."""
+    return [
+        (family_of(address), socket.SOCK_STREAM, socket.IPPROTO_TCP, "", (address, port))
+        for address in await addresses_of(host, patient=True)
+    ]
 
 
 class Session:

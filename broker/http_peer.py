@@ -18,6 +18,7 @@ from yarl import URL
 
 from node.common.connection_watch import LATER_S, ConnectionWatch
 from node.common.dialer import Dialer, watched_by
+from node.common.resolver import refresh
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerUnreachable
@@ -55,6 +56,8 @@ TURN_S = 60.0
 CHUNK_BYTES = 256 * 1024
 REFUSAL_BYTES_MAX = 4096
 """How many bytes of a response are read if its status is not 200."""
+WRONG_PEER = (403, 421)
+"""These statuses may mean that another server has taken over the peer's address."""
 PROBLEM = "application/problem+json"
 
 _log = logging.getLogger(__name__)
@@ -203,6 +206,8 @@ class HttpPeer:
                 start = await response.content.readexactly(REFUSAL_BYTES_MAX)
             except asyncio.IncompleteReadError as short:
                 start = short.partial
+        if status in WRONG_PEER:
+            refresh(URL(self._url))
         raise _refusal(self._name, word, status, start, response.content_type)
 
     def _session(self, pool: str) -> aiohttp.ClientSession:

@@ -44,6 +44,7 @@ from node.catalog.nodes import NodeRecord
 from node.common.dialer import Dialer
 from node.common.logs import configure
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
+from node.common.resolver import ADDRESSES
 from node.common.text.files import InvalidFile
 from node.config import Config, plain
 from node.crypto.broker_tls import broker_context
@@ -68,6 +69,7 @@ from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
 from node.storage.access_stamp import AccessStampFile
+from node.storage.address_file import stored_in
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -171,7 +173,8 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, keys, journal, open_)
+            async with stored_in(config.data_dir, ADDRESSES):
+                following = await _live(config, keys, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise

@@ -13,6 +13,8 @@ secret for each address. Without a wallet, as in tests of an open cluster, no cr
 
 import json
 import select
+import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
@@ -26,7 +28,7 @@ from urllib.parse import quote, urlsplit
 
 from node.answers.common import Page
 from node.answers.problems import Problem
-from node.client import trust
+from node.client import names, trust
 from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
@@ -344,6 +346,12 @@ class Response:
 
 
 def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
+    connection = _unopened(base_url, timeout_s, verify)
+    connection._create_connection = names.connect  # type: ignore[attr-defined]
+    return connection
+
+
+def _unopened(base_url: str, timeout_s: float, verify: bool) -> HTTPConnection:
     parts = urlsplit(base_url)
     if parts.scheme == "https":
         if verify:
@@ -447,7 +455,7 @@ def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Resul
 
 def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
     """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster
-    started by ``gitquorum up``.
+    started by ``gitquorum up``. If DNS is too slow for a probe, it gets until ``TIMEOUT_S``.
 
     Raises:
         CommandError: UNAVAILABLE.
@@ -459,13 +467,21 @@ def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool 
         else "check the network, and that the nodes are running"
     )
     reason = f"no node answers ({', '.join(asked)}); {advice}"
-    for url in asked:
+    give_up_at = time.monotonic() + TIMEOUT_S
+    waiting = deque(asked)
+    while waiting:
+        url = waiting.popleft()
         try:
             if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
                 return url
         except NodeSilent as error:
             if error.tls_failed:
                 reason = str(error)
+            elif isinstance(error.__cause__, names.SlowLookup):
+                if time.monotonic() < give_up_at:
+                    waiting.append(url)
+                else:
+                    reason = str(error)
     raise CommandError(reason, Exit.UNAVAILABLE)
 
 

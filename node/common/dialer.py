@@ -2,6 +2,9 @@
 
 Whatever has ended one connection to a server has probably ended the idle ones too. So a doubt
 applies to all pools of one ``Dialer``, and their next requests open new connections.
+
+A connection is also retired if its server's name has moved to other addresses. The old address may
+still answer, but a node's identity belongs to the process at its URL (I9).
 """
 
 import asyncio
@@ -19,7 +22,7 @@ from yarl import URL
 
 from node.common.bounded_dict import BoundedDict
 from node.common.connection_watch import FIRST_S, ConnectionWatch
-from node.common.resolver import HintedResolver, Hints
+from node.common.resolver import CachingConnector, Hints, refresh
 
 SERVERS_MAX = 4096
 """How many servers' doubts are remembered."""
@@ -40,7 +43,9 @@ class Dialer:
         return _Pool(self, limit, idle_s)
 
     def doubt(self, url: URL, idle_since: float | None = None) -> None:
-        """Retires the server's idle connections, or those that have been idle since that time."""
+        """Retires the server's idle connections, or those that have been idle since that time.
+        Also looks its name up again."""
+        refresh(url)
         at = asyncio.get_running_loop().time() if idle_since is None else idle_since
         self._doubted_at[url.raw_host, url.port] = max(at, self.doubted_at(url))
 
@@ -59,14 +64,10 @@ def watched_by(watch: ConnectionWatch) -> Iterator[None]:
         _watch.reset(token)
 
 
-class _Pool(aiohttp.TCPConnector):
+class _Pool(CachingConnector):
     def __init__(self, dialer: Dialer, limit: int, idle_s: float | None) -> None:
         super().__init__(
-            limit=limit,
-            force_close=idle_s is None,
-            keepalive_timeout=idle_s,
-            use_dns_cache=False,
-            resolver=HintedResolver(dialer.hints),
+            dialer.hints, limit=limit, force_close=idle_s is None, keepalive_timeout=idle_s
         )
         self._dialer = dialer
         self._released_at: WeakKeyDictionary[object, float] = WeakKeyDictionary()
@@ -74,8 +75,7 @@ class _Pool(aiohttp.TCPConnector):
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
         while True:
             connection = await super().connect(req, *args, **kwargs)
-            idle_since = self._released_at.get(connection.protocol, math.inf)
-            if idle_since > self._dialer.doubted_at(req.url):
+            if self._is_usable(connection, req.url):
                 break
             if connection.transport is not None:
                 connection.transport.abort()  # TLS would wait for the other side to close
@@ -87,6 +87,18 @@ class _Pool(aiohttp.TCPConnector):
             watch.start(connection.transport, partial(self._dialer.doubt, req.url))
             connection.add_callback(watch.stop)
         return connection
+
+    def _is_usable(self, connection: Connection, url: URL) -> bool:
+        idle_since = self._released_at.get(connection.protocol)
+        if idle_since is None:  # it is new
+            return True
+        if idle_since <= self._dialer.doubted_at(url):
+            return False
+        addresses = self.addresses(url.raw_host or "")
+        remote = connection.transport and connection.transport.get_extra_info("peername")
+        return not (addresses and remote) or any(
+            each.partition("%")[0] == remote[0] for each in addresses
+        )
 
     def _on_released(self, protocol: object) -> None:
         self._released_at[protocol] = asyncio.get_running_loop().time()

@@ -13,6 +13,7 @@ from itertools import islice
 import aiohttp
 import structlog
 
+from node.common.resolver import UncachedResolver
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
@@ -74,7 +75,9 @@ class Traces:
         Follows no redirects, keeps no cookies, and ignores the environment's proxy."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(
-            timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()
+            connector=aiohttp.TCPConnector(resolver=UncachedResolver()),
+            timeout=timeout,
+            cookie_jar=aiohttp.DummyCookieJar(),
         ) as session:
             while await self._any.wait():
                 txns = list(islice(self._waiting, BATCH_MAX))

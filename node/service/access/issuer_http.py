@@ -7,6 +7,7 @@ import aiohttp
 import msgspec
 
 from node.common.proxies import proxy_options
+from node.common.resolver import CachingConnector
 from node.config import is_protected
 
 ANSWER_BYTES_MAX = 1024 * 1024
@@ -30,7 +31,9 @@ def reason_of(error: Exception) -> str:
 def client_session() -> aiohttp.ClientSession:
     """Returns a session without decompression, because a small response could expand into a large
     one."""
-    return aiohttp.ClientSession(auto_decompress=False, headers={"Accept-Encoding": "identity"})
+    return aiohttp.ClientSession(
+        connector=CachingConnector(), auto_decompress=False, headers={"Accept-Encoding": "identity"}
+    )
 
 
 async def read(

@@ -22,6 +22,7 @@ from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from yarl import URL
 
 from node.common.proxies import BadProxy, proxy_options
+from node.common.resolver import CachingConnector
 from node.config import Config
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import Digest
@@ -233,7 +234,7 @@ class S3Bucket:
                 connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S
             )
             # No limit is needed: ``connections_max`` caps the clients.
-            connector = aiohttp.TCPConnector(limit=0)
+            connector = CachingConnector(limit=0)
             self._session = aiohttp.ClientSession(
                 connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()
             )

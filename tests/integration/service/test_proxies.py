@@ -81,7 +81,6 @@ def tls(tmp_path, monkeypatch):
     monkeypatch.setattr(
         aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=certificate)
     )
-    monkeypatch.setattr(aiohttp.connector, "DefaultResolver", aiohttp.ThreadedResolver)
     resolve = socket.getaddrinfo
     monkeypatch.setattr(
         socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more)

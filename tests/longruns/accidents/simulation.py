@@ -26,7 +26,7 @@ from api.forwarding.upstream import Upstream
 from api.git import receive_pack
 from api.git.smart_http import SmartHttp
 from api.server import middleware
-from node.client import rest, trust
+from node.client import names, rest, trust
 from node.command.cluster import waiting
 from node.command.doctor import disks
 from node.command.doctor import machine as machine_checks
@@ -79,6 +79,7 @@ class Simulation:
             # however long that program takes.
             subprocess: {"time": SimpleNamespace(sleep=time.sleep)},
             rest: {"ThreadPoolExecutor": _SerialExecutor, "HTTPSConnection": _without_tls},
+            names: {"addresses_of": lambda host, _: (host,)},
             socket: {"create_connection": partial(_Socket, self)},
             processes: {
                 "running": self._running,

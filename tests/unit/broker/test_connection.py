@@ -202,7 +202,7 @@ async def test_a_session_does_not_connect_if_closed_right_after_its_dns_lookup(
 
     with socket.socket() as refusing:
         refusing.bind(("127.0.0.1", 0))
-        monkeypatch.setattr(loop, "getaddrinfo", look_up)
+        monkeypatch.setattr("broker.connection._address_records", look_up)
         session = Session(pika.URLParameters("amqp://a:b@broker/v"), lambda _: None)
         await asked.wait()
         answer.set_result(
