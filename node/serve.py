@@ -41,9 +41,11 @@ from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.catalog.nodes import NodeRecord
+from node.common.dialer import Dialer
 from node.common.logs import configure
 from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
+from node.common.resolver import ADDRESSES
 from node.common.text.files import InvalidFile
 from node.config import Config, plain
 from node.crypto.broker_tls import broker_context
@@ -68,6 +70,7 @@ from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
 from node.storage.access_stamp import AccessStampFile
+from node.storage.address_file import stored_in
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -171,7 +174,8 @@ async def _serve(config: Config) -> None:
     again = False
     while (journal := following) is not None:
         try:
-            following = await _live(config, keys, journal, open_)
+            async with stored_in(config.data_dir, ADDRESSES):
+                following = await _live(config, keys, journal, open_)
         except (NodeError, OSError) as error:
             if not again:
                 raise
@@ -284,12 +288,13 @@ class _Network:
             config.signed_cluster, config.me, signer, epochs, members=nodes, levels=journal.levels
         )
         self.mutual = PeerTls(signer.private, signer.public_keys) if keys.certificate else None
+        self.dialer = Dialer(nodes.hints, first_s=config.suspect_after_s / 2)
         self.http_peers = HttpPeers(
             codec,
             nodes.urls,
             budget,
             None if config.mutual_tls == "off" else self.mutual,
-            nodes.hints,
+            self.dialer,
         )
         nodes.subscribe(lambda: self.http_peers.set_urls(nodes.urls))
         self._over_http = DirectTransport(codec, self.http_peers)
@@ -339,7 +344,7 @@ class _FrontEnd:
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)
-        upstream = Upstream(service.routing, network.http_peers.tls, runtime.nodes.hints)
+        upstream = Upstream(service.routing, network.http_peers.tls, network.dialer)
         ssh = SshContext(
             service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream
         )
