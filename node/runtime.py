@@ -63,6 +63,7 @@ from node.ports.journal import Journal
 from node.ports.large_files import Bucket
 from node.ports.list_index import IndexFolder
 from node.ports.objects import ObjectStore
+from node.ports.sockets import Sockets
 from node.ports.system import Clock, Entropy, Signer, StampFile
 from node.ports.transport import Direct, Transport
 from node.ports.uses import UseFile
@@ -91,6 +92,7 @@ from node.service.admin.lists import ListWriter
 from node.service.admin.part_removal import PartRemoval
 from node.service.admin.sign_ins import SignIns
 from node.service.cluster.delegated import DelegatedWrites
+from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
@@ -127,6 +129,7 @@ from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
 from node.service.repositories.sweeps import Sweeps
 from node.service.routing import NodeRouting
+from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
@@ -174,6 +177,7 @@ class Adapters:
     index_folder: IndexFolder | None = None
     identity: ClusterIdentity | None = None
     show_voucher: ShowVoucher | None = None
+    sockets: Sockets | None = None
 
 
 class Runtime:
@@ -276,9 +280,11 @@ class Runtime:
         self.cluster.locator.subscribe(self.git.directory.locations)
 
         peers.heartbeats.subscribe(placement.lag_detector.since)
+        peers.heartbeats.subscribe_to_stalls(self.health.network.suspect, self.health.network.state)
         peers.subscribe_to_suspicion(replicas.suspect)
         peers.subscribe_to_pongs(self.membership.on_heartbeat)
         peers.subscribe_to_pongs(self.health.slow_disk.on_pong)
+        peers.subscribe_to_pongs(self.health.network.on_pong)
         peers.subscribe_to_pongs(self.readiness.arrival.on_pong)
         if self.adapters.host_keys is not None:
             peers.subscribe_to_pongs(self.adapters.host_keys.on_pong)
@@ -321,6 +327,7 @@ class Runtime:
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
+        spawn(supervisor("the comparison of links", self.health.network.watch))
         spawn(supervisor("the journal file monitor", self._watch_journal))
         spawn(supervisor("read repair", self.repairs.read_repair.run))
         spawn(supervisor("the cluster level", self.membership.upgrade.run))
@@ -581,9 +588,11 @@ class Health:
         access = placement.access
         bucket = adapters.bucket
         self.slow_disk = SlowDisk(env.clock, storage.journal, cluster.peers, base.tasks)
+        self.links = LinkSurvey(cluster.peers, adapters.direct, adapters.sockets)
+        self.network = SickNetwork(env.config.me, cluster.peers, adapters.direct, base.tasks)
         lag_detector = placement.lag_detector
         self.degradation = degradation = Degradation(
-            cluster.peers, disk, self.slow_disk, access, lag_detector
+            cluster.peers, disk, self.slow_disk, self.network, access, lag_detector
         )
         readiness = NodeReadiness(
             config=env.config,
@@ -837,6 +846,7 @@ def _client_service(
     locks = LockService(env, reads, writes, access)
     return Service(
         status=health.status,
+        links=health.links,
         access=access,
         last_uses=placement.last_uses,
         routing=NodeRouting(
@@ -1022,6 +1032,7 @@ def _peer_service(
     return PeerService(
         fence=storage.fence,
         heartbeats=heartbeats,
+        network=health.network,
         history=history,
         transfers=transfers,
         copies=placement.copies,

@@ -13,8 +13,9 @@ secret for each address. Without a wallet, as in tests of an open cluster, no cr
 
 import json
 import select
+import time
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
@@ -26,10 +27,11 @@ from urllib.parse import quote, urlsplit
 
 from node.answers.common import Page
 from node.answers.problems import Problem
-from node.client import trust
+from node.client import names, trust
 from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
+from node.client.threads import in_threads
 from node.protocol.model.reasons import Reason
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
@@ -354,6 +356,12 @@ class Response:
 
 
 def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
+    connection = _unopened(base_url, timeout_s, verify)
+    connection._create_connection = names.connect  # type: ignore[attr-defined]
+    return connection
+
+
+def _unopened(base_url: str, timeout_s: float, verify: bool) -> HTTPConnection:
     parts = urlsplit(base_url)
     if parts.scheme == "https":
         if verify:
@@ -446,18 +454,17 @@ def get_even_if_incomplete(base_url: str, path: str, *, local: bool = False) -> 
     return get(base_url, f"{path}&incomplete=true", local=local) if answer.status == 409 else answer
 
 
-def at_once(call: Callable[[Item], Result], items: Sequence[Item]) -> list[Result]:
+def at_once(
+    call: Callable[[Item], Result], items: Sequence[Item], threads_max: int = 16
+) -> list[Result]:
     """Applies the function to all items in parallel, and returns the results in the order of the
     items."""
-    if not items:
-        return []
-    with ThreadPoolExecutor(max_workers=min(16, len(items))) as pool:
-        return list(pool.map(call, items))
+    return in_threads(call, items, threads_max)
 
 
 def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool = True) -> str:
     """Returns the first node that answers. ``local`` is true if the nodes belong to a cluster
-    started by ``gitquorum up``.
+    started by ``gitquorum up``. If DNS is too slow for a probe, it gets until ``TIMEOUT_S``.
 
     Raises:
         CommandError: UNAVAILABLE.
@@ -469,13 +476,21 @@ def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool 
         else "check the network, and that the nodes are running"
     )
     reason = f"no node answers ({', '.join(asked)}); {advice}"
-    for url in asked:
+    give_up_at = time.monotonic() + TIMEOUT_S
+    waiting = deque(asked)
+    while waiting:
+        url = waiting.popleft()
         try:
             if request(url, "GET", "/livez", timeout_s=timeout_s, unknown=True).ok:
                 return url
         except NodeSilent as error:
             if error.tls_failed:
                 reason = str(error)
+            elif isinstance(error.__cause__, names.SlowLookup):
+                if time.monotonic() < give_up_at:
+                    waiting.append(url)
+                else:
+                    reason = str(error)
     raise CommandError(reason, Exit.UNAVAILABLE)
 
 
