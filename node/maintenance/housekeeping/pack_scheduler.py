@@ -8,8 +8,8 @@ defers it while pushes are queued (K8).
 """
 
 import asyncio
-from collections.abc import Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -116,6 +116,7 @@ class PackScheduler:
         """Collected repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
         self._rounds: set[RepoId] = set()
+        self._receiving: list[Stage] = []
         self._working = False
 
     async def run(self) -> None:
@@ -168,18 +169,30 @@ class PackScheduler:
             return any(entry.change.requests[0].node == self._env.config.me for entry in entries)
         return False
 
+    @contextmanager
+    def receiving(self, message: Stage) -> Iterator[None]:
+        """Postpones this node's job while it downloads a peer's result of the same work.
+        On a thin link, a second result would halve the speed of the first."""
+        self._receiving.append(message)
+        try:
+            yield
+        finally:
+            self._receiving.remove(message)
+            self._postpone(message)
+
     async def check(self, sender: NodeId, message: Stage) -> str:
-        """Calls ``PackReplacement.check``.
-        Also postpones this node's job, because a peer is already doing the same work."""
-        plans = self._collections if message.marked else self._plans
+        """Calls ``PackReplacement.check``."""
         job = self._collector if message.marked else self._repack_job
+        with self._report.packing(message.repository, collects=bool(message.marked)):
+            return await self._replacing.check(sender, message, job.check)
+
+    def _postpone(self, message: Stage) -> None:
+        plans = self._collections if message.marked else self._plans
         plan = plans.get(message.repository)
-        if plan is not None:
+        if plan is not None and message.replaces:
             size = sum(map(size_of, message.packs))
             step_in_at = self._env.clock.now() + self._patience_s(message.repository, size)
             plan.at = max(plan.at, step_in_at)
-        with self._report.packing(message.repository, collects=bool(message.marked)):
-            return await self._replacing.check(sender, message, job.check)
 
     # ------------------------------------------------------------ planning
 
@@ -274,6 +287,8 @@ class PackScheduler:
         due_at = now - (GIVE_WAY_S_MAX if self._pushes.load.waiting else 0)
         if self._working:
             return
+        for message in self._receiving:
+            self._postpone(message)
         due = _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)
         if due:
             self._working = True

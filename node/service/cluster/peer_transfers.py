@@ -51,7 +51,8 @@ class PeerTransfers:
             await (await self.replicas.get(RepoId(message.parent))).write_out()
             wanted = await packs.link(wanted, RepoId(message.parent))
         is_push = not (message.parent or message.replaces or message.marked)
-        problem = await packs.stage(wanted, (*message.holders, sender), to_memory=is_push)
+        with self.packing.receiving(message):
+            problem = await packs.stage(wanted, (*message.holders, sender), to_memory=is_push)
         if message.replaces and not problem:
             problem = await self.packing.check(sender, message)
         return Staged(

@@ -19,6 +19,7 @@ from node.hooks import events
 from node.maintenance.housekeeping import pack_scheduler
 from node.placement.moves import handovers, rebalancer
 from node.protocol.messages import Commit, Stage, Vote
+from node.protocol.messages import Download, Stage
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register
@@ -127,6 +128,17 @@ async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> 
         cluster.network.down.add(A)
         await tidy(cluster, 1)
         assert [change.requests[0].node for change in await joins(cluster, B)] in ([B], [C])
+
+
+async def test_no_node_starts_a_second_repack_while_the_first_is_being_copied(tmp_path) -> None:
+    async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5) as cluster:
+        await cluster.create()
+        await pushes(cluster, (A, A, A))
+        deliver = cluster.network.rule
+        cluster.network.rule = lambda *sent: 0.4 if type(sent[2]) is Download else deliver(*sent)
+        await tidy(cluster, 1)
+        senders = {sender for sender, _, message in cluster.network.log if type(message) is Stage}
+        assert len(senders) == 1
 
 
 async def test_a_repack_that_loses_an_object_is_refused(tmp_path: Path) -> None:
