@@ -971,7 +971,13 @@ class Coordinator:
             self._extend_deadlines(now)
 
     def _rival_may_decide(self, now: float) -> bool:
-        return self._activity.rival_within(self._timing.of(self.record.in_doubt).prepare_s, now)
+        """Whether a rival was working recently. It gets longer for a large change, which a takeover
+        would have to fetch and send again (C16)."""
+        change = self.record.in_doubt
+        silence_s = self._timing.of(change).prepare_s
+        if self._activity.rival_within(silence_s, now):
+            return True
+        return self._activity.rival_within(silence_s + self._activity.transit_s(change), now)
 
     @property
     def _waits_for_distant_rival(self) -> bool:
