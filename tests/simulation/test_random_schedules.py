@@ -18,7 +18,7 @@ from tests.simulation.replay import replay
 from tests.simulation.runner import COUNTED, ENOUGH, OF_REGIONS, Report, replay_command, run_block
 from tests.simulation.schedule import HANDOVER_SEEDS, REGION_SEEDS
 
-RARE = (111, 129, 142, 225, 265, 270, 317, 350, 443, 456)
+RARE = (111, 129, 142, 225, 265, 270, 317, 350, 443, 456, 1830)
 """These seeds trigger rare faults that the first hundred seeds miss.
 An outdated list only makes the test slower."""
 
