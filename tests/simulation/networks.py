@@ -79,7 +79,11 @@ class ThinLinks:
         assert links is not None
         self._conditions.fired[Fault.THIN] += links.waits
         contended = len(self._pushers) > 1
-        # A rival's message may wait behind bytes that its sender has not allowed for.
+        # A rival's message may wait behind bytes that its sender has not allowed for. It may
+        # then be repeated, or its push may be aborted in a way that the service repeats (C8).
+        for txn, outcomes in self._sim.invariants.outcomes.items():
+            if contended and outcomes[0].unanswered:
+                self._sim.refusals.exempt.add(txn)
         if links.repeated_bytes and not contended:
             raise Broken(f"{links.repeated_bytes} bytes were sent again, and none had been lost")
         copies = CONTENDED_COPIES_MAX if contended else ALONE_COPIES_MAX

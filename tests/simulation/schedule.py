@@ -172,9 +172,9 @@ class Schedule:
             self._end_faults(dead)
         self._end_faults([])
         self._finish_writes()
-        self._check_answers()
         if self._network:
             self._network.check(self._submitted)
+        self._check_answers()
         for name in sim.invariants.reference.voters.nodes:
             sim.invariants.kept(name, sim.nodes[name].disk)
         return Counter(
