@@ -40,6 +40,7 @@ from node.protocol.messages import (
     Query,
 )
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import reworded
 
 OUTSTANDING_MAX = 4096
 TRANSFER_S_MAX = 600.0
@@ -233,7 +234,7 @@ class HttpPeers:
             # Even though the retry failed, the peer may have received the first request.
             reason = f"the connection to {sealed.receiver} was lost, and the retry failed: {error}"
             wrong_version = isinstance(error, PeerUnreachable) and error.wrong_version
-            raise NoAnswer(reason, wrong_version=wrong_version) from error
+            raise NoAnswer(reworded(error.sentence, reason), wrong_version=wrong_version) from error
 
     def _connected(self, to: NodeId) -> HttpPeer:
         if to not in self._connections:

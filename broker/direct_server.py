@@ -28,6 +28,7 @@ from node.protocol.messages import (
     Query,
     Status,
 )
+from node.protocol.model.reasons import Reason, code_of
 
 SERVED_MAX = 1024
 """The limit on concurrent requests from peers. Further requests get 503."""
@@ -80,9 +81,12 @@ class DirectServer:
         try:
             return await self._serve(kind, body)
         except EnvelopeRefused as refusal:
-            return problem(_STATUS.get(refusal.reason, HTTPStatus.BAD_REQUEST), str(refusal))
+            detail = str(refusal)
+            if refusal.reason == "wrong version":
+                detail = Reason.WRONG_VERSION.worded(detail)
+            return problem(_STATUS.get(refusal.reason, HTTPStatus.BAD_REQUEST), detail)
         except NodeError as error:
-            return problem(HTTPStatus.SERVICE_UNAVAILABLE, str(error))
+            return problem(HTTPStatus.SERVICE_UNAVAILABLE, error.sentence)
         except Exception:
             # Handlers should not raise. If one does, the peer gets a 500.
             _log.exception("handler of %s failed", kind)
@@ -182,13 +186,15 @@ class DirectServer:
 
 
 def problem(status: HTTPStatus, detail: str) -> DirectAnswer:
-    """Builds an RFC 9457 error response."""
+    """Builds an RFC 9457 error response, with a ``code`` if ``detail`` has one."""
     body = {
         "type": "about:blank",
         "title": status.phrase,
         "status": int(status),
         "detail": detail[:500],
     }
+    if code := code_of(detail):
+        body["code"] = code
     retry_after_s = RETRY_AFTER_S if status is HTTPStatus.SERVICE_UNAVAILABLE else None
     return DirectAnswer(
         int(status), msgspec.json.encode(body), "application/problem+json", retry_after_s

@@ -14,6 +14,7 @@ from io import BytesIO
 from ssl import SSLContext
 
 import aiohttp
+import msgspec
 from aiohttp.connector import Connection
 from yarl import URL
 
@@ -23,6 +24,7 @@ from node.common.resolver import refresh
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
 from node.ports.errors import NoAnswer, PeerRefused, PeerUnreachable
+from node.protocol.model.reasons import Reason
 
 PROBES = "link-probe"
 """This pool tests the network.
@@ -259,12 +261,31 @@ def _refusal(
     said = f"{peer} refused a {word}: {status} {body.decode(errors='replace')[:300]}"
     unavailable = status == 503 and (content_type == PROBLEM or word == "ping")
     certain = 400 <= status < 500 or unavailable
-    # No release sends a code, and JSON escapes any quoted text. Some releases put a space after the
-    # colon.
-    wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
+    code = _code_in(body)
+    # Other codes are dropped, because callers would take the peer's trouble for this node's.
+    if code == Reason.REJOINING.value:
+        said = Reason.REJOINING.worded(said)
+    if code:
+        wrong_version = code == Reason.WRONG_VERSION.value
+    else:
+        # Nodes before 0.7.0 send no code, and some put a space after the colon. JSON escapes any
+        # quoted text.
+        wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
     if certain:
         return PeerRefused(said, wrong_version=wrong_version)
     return NoAnswer(said, wrong_version=wrong_version)
+
+
+class _Problem(msgspec.Struct):
+    code: str = ""
+
+
+def _code_in(body: bytes) -> str:
+    """Returns the code of a problem document, or an empty string. A proxy may send any body."""
+    try:
+        return msgspec.json.decode(body, type=_Problem).code
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return ""
 
 
 class _Request(aiohttp.ClientRequest):

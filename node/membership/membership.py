@@ -175,7 +175,8 @@ class Membership:
             began = datetime.fromtimestamp(view.since_ms / 1000, UTC)
             since = f" since {began:%Y-%m-%d %H:%M:%S} UTC"
         waits = f"; it waits for {view.waits_for}" if view.waits_for else ""
-        return f"this node is {view.member_state}{since}{reason}{waits}"
+        text = f"this node is {view.member_state}{since}{reason}{waits}"
+        return Reason.REJOINING.worded(text) if view.member_state == "rejoining" else text
 
     def view(self) -> View:
         state = self.state

@@ -32,6 +32,7 @@ import structlog
 
 from node.common.backoff import Backoff
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import reworded
 
 log = structlog.get_logger()
 
@@ -264,9 +265,8 @@ class Breakers:
         if too_many or peer.circuit is Circuit.HALF_OPEN:
             peer.failures = max(peer.failures, FAILURES_MAX)
             peer.was_failing = True
-            self._open(
-                node, peer, f"{FAILURES_MAX} requests in a row failed, the last one: {reason}", now
-            )
+            summary = f"{FAILURES_MAX} requests in a row failed, the last one: {reason}"
+            self._open(node, peer, reworded(reason, summary), now)
 
     def slow(self, node: NodeId, began_at: float, now: float) -> None:
         """Records that a request is still unanswered.

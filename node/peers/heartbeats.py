@@ -577,9 +577,9 @@ class Heartbeats:
 
     def _not_answered(self, peer: _Peer, error: TransportError) -> None:
         if isinstance(error, PeerUnreachable):
-            self._lose(peer, str(error))
+            self._lose(peer, error.sentence)
         else:
-            self._unheard(peer, str(error))
+            self._unheard(peer, error.sentence)
 
     def _unheard(self, peer: _Peer, reason: str) -> None:
         if (

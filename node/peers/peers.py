@@ -580,7 +580,7 @@ class Peers:
         try:
             yield
         except TransportError as error:
-            breakers.failed(to, str(error), began_at, self.clock.now())
+            breakers.failed(to, error.sentence, began_at, self.clock.now())
             self.heartbeats.mark_active()
             self.heartbeats.check(to)
             if ping:

@@ -59,6 +59,8 @@ class Reason(Enum):
     NO_MEMBER = "no-member"
     KEY_UNKNOWN = "key-unknown"
     CERTIFICATE_OUT_OF_DATE = "certificate-out-of-date"
+    REJOINING = "rejoining"
+    WRONG_VERSION = "wrong-version"
 
     def sentence(self, *names: object, note: str = "") -> "Sentence":
         """Returns the fixed sentence of this reason."""

@@ -42,6 +42,7 @@ _SYMPTOMS: Mapping[Reason | None, Symptom] = {
     Reason.PERMISSION_DENIED: Symptom.PERMISSION_DENIED,
     Reason.RESTORING: Symptom.RESTORING,
     Reason.NO_MEMBER: Symptom.PEER_IS_NO_MEMBER,
+    Reason.REJOINING: Symptom.PEER_REFUSES_WHILE_REJOINING,
     Reason.KEY_UNKNOWN: Symptom.KEY_UNKNOWN,
 }
 

@@ -48,7 +48,8 @@ class NodeProblems:
 
     def _problem(self, write_ready: bool) -> str:
         """Returns the most serious problem. Any others are caused by it, or are less urgent."""
-        refusal = self.storage.fence.refusal
+        # With a code, doctor would overlook a cause that the refusal quotes, such as a full disk.
+        refusal = str(self.storage.fence.refusal)
         transport = self.cluster.peers.transport
         if self.storage.journal.gone:
             return refusal
