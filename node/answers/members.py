@@ -2,7 +2,7 @@
 
 from typing import Annotated, Literal, TypedDict
 
-from node.answers.common import TIME, Time, example
+from node.answers.common import TIME, Code, Time, example
 
 _NODE = {
     "node_id": "node-1",
@@ -20,6 +20,7 @@ _NODE = {
     "incoming": 0,
     "outgoing": 0,
     "problem": "",
+    "problem_code": "",
 }
 
 _MEMBER = {
@@ -59,6 +60,7 @@ class ListedNode(TypedDict):
     incoming: Annotated[int, "Repositories that have yet to move to it."]
     outgoing: Annotated[int | None, "Repositories that have yet to leave it."]
     problem: Annotated[str, "Why it cannot take repositories; empty if it can."]
+    problem_code: Code
 
 
 @example(

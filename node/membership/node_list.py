@@ -25,6 +25,7 @@ from node.peers.fencing import Fence
 from node.ports.errors import NodeError, TransportError
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment
 
@@ -115,7 +116,7 @@ class NodeListKeeper:
         if pong is None:
             reasons = {each.node: each.reason for each in self._cluster.peers.states()}
             reason = reasons.get(node)
-            return f"unreachable ({reason})" if reason else "unreachable"
+            return Reason.UNREACHABLE.worded(f"unreachable ({reason})" if reason else "unreachable")
         if pong.member_record is not None and pong.member_record.state is not MemberState.MEMBER:
             return f"it is {pong.member_record.state.value}"
         if self._nodes.state(node) not in ("joining", "gone"):
@@ -123,9 +124,9 @@ class NodeListKeeper:
         for peer in self._nodes.current.having("active", "draining"):
             other = pongs.get(peer)
             if other is not None and (node in other.unheard or node not in other.members):
-                return f"{peer} cannot reach it"
+                return Reason.UNREACHABLE.worded(f"{peer} cannot reach it")
             if (other is not None or peer == self._env.config.me) and peer in pong.unheard:
-                return f"it cannot reach {peer}"
+                return Reason.UNREACHABLE.worded(f"it cannot reach {peer}")
         return ""
 
     # ------------------------------------------------------------ without an operator

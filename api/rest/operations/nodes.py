@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal, TypeVar
 import msgspec
 from fastapi import Path, Request, Response
 
-from api.problems import code_field, problem
+from api.problems import code_field, problem, shown_code
 from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, COMMON_PROBLEMS, documented
@@ -286,4 +286,5 @@ def _node(report: NodeReport, home: str) -> ListedNode:
         incoming=report.incoming,
         outgoing=report.outgoing,
         problem=report.problem,
+        problem_code=shown_code(code_of(report.problem)),
     )

@@ -187,7 +187,8 @@ def _moves(cluster: Availability) -> list[Check]:
     """Reports individual moves and joins that fail even though all nodes answer."""
     found = [_not_added(cluster.by_id[name]) for name in cluster.unlisted]
     for name, each in cluster.members.items():
-        if each["state"] == "joining" and Symptom.UNREACHABLE.shown_by(each["problem"]):
+        is_unreachable = Symptom.UNREACHABLE.shown_by(each["problem"], each.get("problem_code"))
+        if each["state"] == "joining" and is_unreachable:
             fix = "check the network between the nodes, or cancel the join"
             commands = _node(cluster, f"remove {name} --yes")
             found.append(

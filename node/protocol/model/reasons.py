@@ -61,6 +61,7 @@ class Reason(Enum):
     CERTIFICATE_OUT_OF_DATE = "certificate-out-of-date"
     REJOINING = "rejoining"
     WRONG_VERSION = "wrong-version"
+    UNREACHABLE = "unreachable"
 
     def sentence(self, *names: object, note: str = "") -> "Sentence":
         """Returns the fixed sentence of this reason."""

@@ -44,6 +44,7 @@ _SYMPTOMS: Mapping[Reason | None, Symptom] = {
     Reason.NO_MEMBER: Symptom.PEER_IS_NO_MEMBER,
     Reason.REJOINING: Symptom.PEER_REFUSES_WHILE_REJOINING,
     Reason.KEY_UNKNOWN: Symptom.KEY_UNKNOWN,
+    Reason.UNREACHABLE: Symptom.UNREACHABLE,
 }
 
 _TORN = "its file is damaged and was not made whole: "

@@ -41,7 +41,7 @@ repository-absent repository-exists
 gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
 partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \
-no-member key-unknown certificate-out-of-date rejoining wrong-version"""
+no-member key-unknown certificate-out-of-date rejoining wrong-version unreachable"""
 
 MAIN = "refs/heads/main"
 TOPIC = "refs/heads/topic"
