@@ -106,7 +106,10 @@ async def delegate_to_voter(
             return reply.outcome.as_received()
         problems[peer] = reply.refusal
 
-    said = ", ".join(f"{node} {problems.get(node, 'unreachable')}" for node in voters.nodes)
+    said = ", ".join(
+        f"{node} {problems[node]}" if node in problems else cluster.peers.describe_unreachable(node)
+        for node in voters.nodes
+    )
     return refusal.with_reason(
         Reason.NO_QUORUM.worded(f"no voter took the request ({said}); nothing was voted on")
     )

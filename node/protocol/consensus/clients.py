@@ -20,7 +20,7 @@ from itertools import chain
 from typing import TypeVar
 
 from node.protocol.consensus.batch import Batch, Pending, form
-from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.consensus.outcome import OutcomeKind, Shortfall
 from node.protocol.consensus.proposal import Proposal, outcome, refusal, shortfall
 from node.protocol.consensus.reach import Reach
 from node.protocol.effects import Answer
@@ -54,7 +54,7 @@ class Doubt:
     pendings: list[Pending]
     proposal: Proposal
     """The first proposal of this change. Clients are shown the votes on this proposal."""
-    reason: str = ""
+    reason: str | Shortfall = ""
     fruitless: bool = False
     """Whether the change was abandoned because no quorum answered.
     If so, an immediate retry would not help."""
@@ -116,7 +116,7 @@ class Clients:
         return []
 
     def refuse(
-        self, pending: Pending, reason: str, kind: OutcomeKind = OutcomeKind.ABORTED
+        self, pending: Pending, reason: str | Shortfall, kind: OutcomeKind = OutcomeKind.ABORTED
     ) -> Answer:
         """Refuses a request that has not been sent to any voter."""
         told = refusal(kind, pending, reason, self._reach.voters, self._reach.quorum)
@@ -133,14 +133,8 @@ class Clients:
         reach = self._reach
         if reach.alive >= reach.quorum:
             return []
-        gone = ", ".join(
-            f"{node} unreachable"
-            for node in reach.voters.others(reach.me)
-            if node in reach.suspected
-        )
-        reason = Reason.NO_QUORUM.worded(
-            f"quorum not reachable ({reach.alive}/{reach.quorum}): {gone}; nothing was sent"
-        )
+        gone = tuple(node for node in reach.voters.others(reach.me) if node in reach.suspected)
+        reason = Shortfall(reach.alive, reach.quorum, gone)
         majority = reach.alive >= reach.voters.majority
         self._queue, hopeless = _split(
             self._queue, lambda each: majority and each.submitted.kind is ChangeKind.HANDOVER
@@ -365,7 +359,7 @@ class Clients:
         kind: OutcomeKind,
         pending: Pending,
         proposal: Proposal,
-        reason: str,
+        reason: str | Shortfall,
         certificate: Certificate | None = None,
     ) -> Answer:
         told = outcome(kind, pending, proposal, self._reach, reason=reason, certificate=certificate)

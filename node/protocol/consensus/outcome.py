@@ -1,6 +1,7 @@
 """The outcome that a client gets. Outcomes are values, not errors.
 ``unknown`` is never reported as "failed"."""
 
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from enum import Enum
 
@@ -47,6 +48,32 @@ class VoterReport:
 
     def __str__(self) -> str:
         return f"{self.node} {self.vote}" + (f": {self.reason}" if self.reason else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Shortfall:
+    """The facts of a missed quorum.
+    The client's node words them again, because it knows why its peers are suspected."""
+
+    reached: int
+    quorum: int
+    unreachable: tuple[NodeId, ...]
+    missing: tuple[VoterReport, ...] | None = None
+    """The voters that did not vote yes, or ``None`` if nothing was sent."""
+
+    def sentence(self, causes: Mapping[NodeId, str]) -> Sentence:
+        """``causes`` may say why a voter is unreachable."""
+        notes = {node: f" ({causes[node]})" for node in self.unreachable if node in causes}
+        count = f"{self.reached}/{self.quorum}"
+        if self.missing is None:
+            gone = ", ".join(
+                f"{node} unreachable{notes.get(node, '')}" for node in self.unreachable
+            )
+            text = f"quorum not reachable ({count}): {gone}; nothing was sent"
+        else:
+            said = ", ".join(f"{report}{notes.get(report.node, '')}" for report in self.missing)
+            text = f"quorum not reached ({count}): {said or 'nobody refused'}"
+        return Reason.NO_QUORUM.worded(text)
 
 
 DELEGATED = 10**15
@@ -97,6 +124,8 @@ class Outcome:
     it. Older nodes drop this field and the next (U2)."""
     ref_codes: tuple[tuple[RefName, str], ...] | Unset = UNSET
     """The codes of those ``rejections`` that have one, set in the same way."""
+    shortfall: Shortfall | Unset = UNSET
+    """The facts in ``reason``, if a coordinator has missed its quorum. Older nodes drop it too."""
 
     def __post_init__(self) -> None:
         if isinstance(self.reason, Sentence):
@@ -126,9 +155,18 @@ class Outcome:
             rejections=tuple((ref, coded(text)) for ref, text in self.rejections),
         )
 
-    def with_reason(self, reason: str, kind: OutcomeKind | None = None) -> "Outcome":
+    def with_reason(self, reason: str | Shortfall, kind: OutcomeKind | None = None) -> "Outcome":
         """Returns the outcome with a different reason, to which the present code does not apply."""
-        return replace(self, kind=kind or self.kind, reason=reason, reason_code=UNSET)
+        kind = kind or self.kind
+        if isinstance(reason, Shortfall):
+            return replace(self, kind=kind, reason=reason.sentence({}), shortfall=reason)
+        return replace(self, kind=kind, reason=reason, reason_code=UNSET, shortfall=UNSET)
+
+    def with_causes(self, causes: Mapping[NodeId, str]) -> "Outcome":
+        """Adds to the reason why each unreachable voter is suspected."""
+        if isinstance(self.shortfall, Shortfall):
+            return replace(self, reason=self.shortfall.sentence(causes))
+        return self
 
     @property
     def confirmed(self) -> int:

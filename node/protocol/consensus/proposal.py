@@ -8,14 +8,13 @@ from dataclasses import dataclass, field
 from enum import Enum
 
 from node.protocol.consensus.batch import Pending
-from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, Shortfall, VoterReport
 from node.protocol.consensus.reach import Reach
 from node.protocol.messages import Vote
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Ballot, NodeId, Position
 from node.protocol.model.quorum import Verdict, VoterSet, tally
-from node.protocol.model.reasons import Reason
 from node.protocol.recovery.incarnations import Incarnations, older
 
 
@@ -101,24 +100,21 @@ class Proposal:
         )
 
 
-def shortfall(proposal: Proposal, reach: Reach) -> str:
-    """Describe a missed quorum, as in ``quorum not reached (1/2): node-2 no answer, node-3 refused:
-    disk full``."""
-    missing = [str(report) for report in proposal.reports(reach) if report.vote != "yes"]
-    return Reason.NO_QUORUM.worded(
-        f"quorum not reached ({len(proposal.yes)}/{proposal.quorum}): "
-        f"{', '.join(missing) or 'nobody refused'}"
-    )
+def shortfall(proposal: Proposal, reach: Reach) -> Shortfall:
+    """Describes a proposal that has missed its quorum."""
+    missing = tuple(report for report in proposal.reports(reach) if report.vote != "yes")
+    silent = (report.node for report in missing if report.vote == "no answer")
+    unreachable = tuple(node for node in silent if node in reach.suspected)
+    return Shortfall(len(proposal.yes), proposal.quorum, unreachable, missing)
 
 
 def refusal(
-    kind: OutcomeKind, pending: Pending, reason: str, voters: VoterSet, quorum: int
+    kind: OutcomeKind, pending: Pending, reason: str | Shortfall, voters: VoterSet, quorum: int
 ) -> Outcome:
     """The outcome of a request that was not part of any proposal: nothing was sent."""
     count = len(voters.nodes)
-    return Outcome(
-        kind, pending.txn, quorum, count, reason=reason, rejections=pending.rejections, sent=False
-    )
+    refused = Outcome(kind, pending.txn, quorum, count, rejections=pending.rejections, sent=False)
+    return refused.with_reason(reason)
 
 
 def outcome(
@@ -127,14 +123,14 @@ def outcome(
     proposal: Proposal,
     reach: Reach,
     *,
-    reason: str = "",
+    reason: str | Shortfall = "",
     certificate: Certificate | None = None,
 ) -> Outcome:
     """Builds the outcome for one of the requests in the proposed change."""
     committed = kind is OutcomeKind.COMMITTED
     change = proposal.change
     voters = proposal.voters or reach.voters
-    return Outcome(
+    result = Outcome(
         kind,
         pending.txn,
         quorum=proposal.quorum,
@@ -143,6 +139,6 @@ def outcome(
         position=change.position if committed and change else None,
         change=change if committed else None,
         certificate=certificate,
-        reason=reason,
         rejections=pending.rejections,
     )
+    return result.with_reason(reason) if reason else result

@@ -9,8 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
-from node.protocol.model.ids import NodeId
-from node.protocol.model.reasons import Reason, from_code, reworded
+from node.protocol.model.reasons import Reason, from_code
 
 
 class Symptom(Enum):
@@ -64,13 +63,3 @@ class RejoinFlag:
 
     def encode(self) -> str:
         return _TORN + self.reason if self.torn else self.reason
-
-
-def with_causes(refusal: str, causes: Mapping[NodeId, str]) -> str:
-    """Adds the cause to each voter that a coordinator's refusal calls unreachable. The coordinator
-    may be another node, and its outcome names these voters only in the sentence."""
-    text = refusal
-    for node, cause in causes.items():
-        mention = rf"(?<!\S){re.escape(node)} (no answer: )?unreachable"
-        text = re.sub(mention, rf"\g<0> ({cause})", text)
-    return reworded(refusal, text)

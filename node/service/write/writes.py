@@ -39,7 +39,6 @@ from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.protocol.model.released_text import with_causes
 from node.protocol.unset import UNSET
 from node.replica.delegation import may_delegate
 from node.replica.host import ReplicaHost
@@ -415,8 +414,7 @@ class Writes:
 
         if not outcome.reason:
             return outcome
-        causes = self._cluster.peers.suspicion_causes()
-        return replace(outcome, reason=with_causes(outcome.reason, causes))
+        return outcome.with_causes(self._cluster.peers.suspicion_causes())
 
     async def _outlast(
         self, write: WriteRequest, outcome: Outcome, retry: Retry, began_at: float

@@ -6,9 +6,9 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.reasons import Reason, reason_of, received
-from node.protocol.model.released_text import RejoinFlag, Symptom, with_causes
+from node.protocol.consensus.outcome import Outcome, OutcomeKind, Shortfall, VoterReport
+from node.protocol.model.reasons import Reason, received
+from node.protocol.model.released_text import RejoinFlag, Symptom
 from node.protocol.unset import UNSET
 
 RELEASED = """\
@@ -36,8 +36,8 @@ SECRET_UNREADABLE hook.key cannot decrypt the hook's secret: restore the old hoo
 or set the secret again"""
 
 CODES = """\
-no-quorum waited-too-long overloaded disk-full rights-unconfirmed no-voter superseded \
-repository-absent repository-exists
+no-quorum waited-too-long overloaded disk-full rights-unconfirmed transfer-failed no-voter \
+superseded repository-absent repository-exists
 gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
 partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \
@@ -126,11 +126,43 @@ def test_the_outcome_of_an_older_node_gets_its_codes_and_the_code_of_a_later_nod
     assert later.reason == "fetch first"
 
 
-def test_a_refusal_keeps_its_code_when_causes_are_added():
-    refusal = Reason.NO_QUORUM.worded("a unreachable, ba unreachable")
-    explained = with_causes(refusal, {"a": "it is slow"})
-    assert explained == "a unreachable (it is slow), ba unreachable"
-    assert reason_of(explained) is Reason.NO_QUORUM
+@pytest.mark.parametrize(
+    ("facts", "words"),
+    [
+        (
+            Shortfall(1, 2, ("a", "ba")),
+            "quorum not reachable (1/2): a unreachable{}, ba unreachable; nothing was sent",
+        ),
+        (
+            Shortfall(
+                1,
+                2,
+                ("a",),
+                (VoterReport("a", "no answer", "unreachable"), VoterReport("c", "refused", "why")),
+            ),
+            "quorum not reached (1/2): a no answer: unreachable{}, c refused: why",
+        ),
+        (Shortfall(1, 2, (), ()), "quorum not reached (1/2): nobody refused"),
+    ],
+)
+def test_causes_are_added_from_the_facts_of_a_refusal_whatever_its_words(facts, words):
+    outcome = Outcome(OutcomeKind.ABORTED, "t").with_reason(facts)
+    assert outcome.reason == words.format("")
+    reworded = over_the_wire(outcome, reason="any words")
+    explained = reworded.with_causes({"a": "it is slow", "c": "it is slow"})
+    assert explained.reason == words.format(" (it is slow)")
+    assert explained.code is Reason.NO_QUORUM
+
+
+def test_the_refusal_of_an_older_node_keeps_its_words():
+    outcome = Outcome(OutcomeKind.ABORTED, "t").with_reason(Shortfall(1, 2, ("a",)))
+    older = over_the_wire(outcome, shortfall=UNSET)
+    assert older.with_causes({"a": "it is slow"}).reason == outcome.reason
+
+
+def test_the_facts_of_a_refusal_do_not_outlive_its_reason():
+    outcome = Outcome(OutcomeKind.ABORTED, "t").with_reason(Shortfall(1, 2, ("a",)))
+    assert outcome.with_reason("withdrawn").with_causes({"a": "it is slow"}).reason == "withdrawn"
 
 
 def test_the_code_of_a_symptom_overrules_its_sentence():
