@@ -63,6 +63,11 @@ def peers(runtime: Runtime) -> Peers:
     return runtime.cluster.peers
 
 
+def direct(runtime: Runtime) -> Any:
+    """The port through which the node queries its peers."""
+    return peers(runtime)._direct
+
+
 def breakers(runtime: Runtime) -> Breakers:
     return runtime.cluster.peers._breakers
 
