@@ -140,11 +140,10 @@ class Upstream:
                     if attempt.accepted or attempt.may_have_acted(error):
                         raise VoterLost(node, attempt.txn) from error
                     attempt.on_failure(error)
-                    if f"{node} did not answer" not in failures:
-                        failures.append(f"{node} did not answer")
+                    failures.append(f"{node} did not answer")
+        said = ", ".join(dict.fromkeys(failures))
         raise ReadUnavailable(
-            f"no node that stores this repository accepted the request ({', '.join(failures)}); "
-            "try again"
+            f"no node that stores this repository accepted the request ({said}); try again"
         )
 
     async def _with_retries(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
