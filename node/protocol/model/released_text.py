@@ -9,8 +9,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import Enum
 
-from node.protocol.model.ids import NodeId
-from node.protocol.model.reasons import Reason, from_code, reworded
+from node.protocol.model.reasons import Reason, from_code
 
 
 class Symptom(Enum):
@@ -42,7 +41,9 @@ _SYMPTOMS: Mapping[Reason | None, Symptom] = {
     Reason.PERMISSION_DENIED: Symptom.PERMISSION_DENIED,
     Reason.RESTORING: Symptom.RESTORING,
     Reason.NO_MEMBER: Symptom.PEER_IS_NO_MEMBER,
+    Reason.REJOINING: Symptom.PEER_REFUSES_WHILE_REJOINING,
     Reason.KEY_UNKNOWN: Symptom.KEY_UNKNOWN,
+    Reason.UNREACHABLE: Symptom.UNREACHABLE,
 }
 
 _TORN = "its file is damaged and was not made whole: "
@@ -62,13 +63,3 @@ class RejoinFlag:
 
     def encode(self) -> str:
         return _TORN + self.reason if self.torn else self.reason
-
-
-def with_causes(refusal: str, causes: Mapping[NodeId, str]) -> str:
-    """Adds the cause to each voter that a coordinator's refusal calls unreachable. The coordinator
-    may be another node, and its outcome names these voters only in the sentence."""
-    text = refusal
-    for node, cause in causes.items():
-        mention = rf"(?<!\S){re.escape(node)} (no answer: )?unreachable"
-        text = re.sub(mention, rf"\g<0> ({cause})", text)
-    return reworded(refusal, text)
