@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from urllib.parse import urlsplit
 
-from node.answers.links import SURVEY_S_MAX, Link, Links
+from node.answers.links import SURVEY_S_MAX, Link, Links, ProbeResult
 from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.doctor import dns
@@ -15,6 +15,8 @@ from node.command.doctor.network import if_moved
 from node.command.local.home import ClusterNode
 
 TIMEOUT_S = SURVEY_S_MAX + 1.5
+CONGESTED_S = 0.7
+"""If a small probe takes this long, a large one may fail only for lack of time."""
 MANUAL = "docs/run/network.md"
 
 Pair = tuple[str, str]
@@ -36,12 +38,22 @@ class LinkTests:
         return cls(statuses, links)
 
     @property
-    def sound(self) -> set[Pair]:
+    def _sound(self) -> set[Pair]:
         """The links that carry large packets in both directions."""
         return {
             pair
             for pair, link in self._links.items()
             if link.get("large_out") == link.get("large_in") == "ok"
+        }
+
+    @property
+    def measurable(self) -> set[Pair]:
+        """The links whose rate can be measured."""
+        black_holes = {frozenset(pair) for pair in self._lost - self._congested}
+        return {
+            pair
+            for pair, link in self._links.items()
+            if link.get("small") == "ok" and frozenset(pair) not in black_holes
         }
 
     def note_running_nodes(self) -> None:
@@ -63,7 +75,7 @@ class LinkTests:
         found += self._black_holes()
         found += self._unmeasured()
         count = len(self._states) * (len(self._states) - 1)
-        if count and len(self.sound) == count:
+        if count and len(self._sound) == count:
             detail = "each node connects to every other, and large packets pass both ways"
             found.append(Check("links", "ok", detail))
         return found
@@ -115,22 +127,41 @@ class LinkTests:
         return is_alive and self._states[node]["serving"]
 
     def _black_holes(self) -> Iterator[Check]:
-        lost = set[Pair]()
-        for (near, far), link in self._links.items():
-            if link.get("large_out") == "failed":
-                lost.add((near, far))
-            if link.get("large_in") == "failed":
-                lost.add((far, near))
-        for pairs, path in by_common_node(lost):
+        for pairs, path in by_common_node(self._lost - self._congested):
             sender, receiver = pairs[0]
             detail = f"black hole: small packets pass, but large ones are lost {path}"
             fix = _mtu_advice(sender, self._states[receiver]["url"])
             yield Check("links", "problem", detail, fix)
+        for _, path in by_common_node(self._congested):
+            detail = f"congestion or packet loss: 12 kB did not always arrive in time {path}"
+            yield Check("links", "problem", detail, f"check the link with iperf3: {MANUAL}")
+
+    @property
+    def _lost(self) -> set[Pair]:
+        return self._large_payloads("failed")
+
+    @property
+    def _congested(self) -> set[Pair]:
+        """A black hole loses every large packet, and delays no small one."""
+        slow = {
+            frozenset(pair)
+            for pair, link in self._links.items()
+            if link.get("round_trip_s", 0.0) >= CONGESTED_S
+        }
+        arrived = self._large_payloads("ok")
+        return {pair for pair in self._lost if pair in arrived or frozenset(pair) in slow}
+
+    def _large_payloads(self, result: ProbeResult) -> set[Pair]:
+        """Returns the directions in which a probe of either end has had this result."""
+        links = self._links.items()
+        sent = {(near, far) for (near, far), link in links if link.get("large_out") == result}
+        received = {(far, near) for (near, far), link in links if link.get("large_in") == result}
+        return sent | received
 
     def _unmeasured(self) -> Iterator[Check]:
         """Nodes that do not answer, or show no details, are reported by other checks."""
         known = [name for name, state in self._states.items() if "peers" in (state["health"] or {})]
-        sound = self.sound
+        sound = self._sound
         unknown = [
             (sender, receiver)
             for sender in known

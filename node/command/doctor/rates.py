@@ -28,9 +28,9 @@ START_S_MAX = 6.0
 """No round starts later than this."""
 
 
-def rates_suffice(statuses: Statuses, sound: Collection[Pair]) -> list[Check]:
+def rates_suffice(statuses: Statuses, links: Collection[Pair]) -> list[Check]:
     urls = {node.id: node.url for node in statuses}
-    pairs = {(near, far) for near, far in sound if near < far or (far, near) not in sound}
+    pairs = {(near, far) for near, far in links if near < far or (far, near) not in links}
     measured = set[Pair]()
     thin: dict[Pair, float] = {}
     ends_at = time.monotonic() + START_S_MAX

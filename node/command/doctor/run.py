@@ -217,12 +217,11 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     if any(each.state == "problem" for each in identity):
         return
 
-    sound = set[tuple[str, str]]()
     if not link_down:
         links = LinkTests.run(statuses)
         links.note_running_nodes()
         found += links.findings()
-        sound = links.sound
+        found += rates.rates_suffice(statuses, links.measurable)
 
     for check in _NODES:
         found += [each for each in check(statuses) if not (link_down and each.check == "peers")]
@@ -259,7 +258,6 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
-    found += rates.rates_suffice(statuses, sound)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:

@@ -1,7 +1,8 @@
 """Measures this node's links for ``doctor``, which interprets the results.
 
-Every probe opens a connection of its own. A probe that fails is repeated once, so that a lost
-packet is not taken for a fault. Whatever the peers do, a survey ends within ``SURVEY_S_MAX``.
+Every probe opens a connection of its own. A probe that fails is repeated once if the peer answers
+heartbeats, so that a lost packet is not taken for a fault. Whatever the peers do, a survey ends
+within ``SURVEY_S_MAX``.
 """
 
 import asyncio
@@ -22,7 +23,6 @@ PEERS_AT_ONCE = 16
 PROBE_TIMEOUT_S = 2.2
 HANGING_S = 1.5
 """A probe that fails after this long has met silence, and not an error."""
-TRIES = 2
 CONNECT_TIMEOUT_S = 1.2
 HEARTBEAT_WAIT_S = 1.2
 """How long to wait for a sign of life from a peer that cannot be reached."""
@@ -145,10 +145,9 @@ class LinkSurvey:
         link["sends_heartbeats"] = heartbeats.has_pinged_since(peer, since)
 
     async def _probe(self, peer: NodeId, probe: LinkProbe) -> _Probed:
-        for _ in range(TRIES):
-            probed = await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
-            if probed.result != "failed":
-                break
+        probed = await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
+        if probed.result == "failed" and peer in self._peers.heartbeats.heard:
+            return await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
         return probed
 
     async def _probe_once(self, peer: NodeId, probe: LinkProbe, timeout_s: float) -> _Probed:

@@ -179,6 +179,7 @@ def test_the_status_and_doctor_commands_notice_when_a_node_dies_and_returns(
     assert {"git", "broker", "configuration", "nodes", "broker in use"} <= {
         each["check"] for each in well.json()
     }
+    assert "links" in {each["check"] for each in findings(well)["ok"]}
 
     killed = rabbitmq.cli("kill", "3", "--json")
     rabbitmq.tainted(3)

@@ -82,6 +82,16 @@ async def test_a_connection_is_reused() -> None:
     )
 
 
+async def test_each_probe_has_a_connection_of_its_own() -> None:
+    server = Server(OK)
+    async with peer_of(server) as peer:
+        await post(peer)
+        for _ in range(2):
+            await peer.post("link-probe", b"{}", 1000)
+        await post(peer)
+    assert server.connections == 3
+
+
 async def test_concurrent_exchanges_use_separate_connections_up_to_the_limit(monkeypatch) -> None:
     monkeypatch.setitem(CONNECTIONS, "quick", 3)
     server = Server(OK, wait_s=0.05)

@@ -15,6 +15,9 @@ from node.command.local.home import ClusterNode
 
 NAMES = ("a", "b", "c")
 SOUND = {"lookup_s": 0.01, "small": "ok", "large_out": "ok", "large_in": "ok"}
+OUT_LOST = SOUND | {"large_out": "failed"}
+IN_LOST = SOUND | {"large_in": "failed"}
+CONGESTED = "congestion or packet loss: 12 kB did not always arrive in time from a to c"
 BLOCKED = {"small": "failed", "error": "timed out", "timed_out": True, "accepts_tcp": False}
 
 
@@ -62,10 +65,12 @@ def results(statuses, **changed):
             "one-way block: a, b cannot connect to c, but the other direction works (timed out)",
         ),
         (
-            {"ac": SOUND | {"large_out": "failed"}, "cb": SOUND | {"large_in": "failed"}},
+            {"ac": OUT_LOST, "bc": OUT_LOST, "ca": IN_LOST, "cb": IN_LOST},
             "problem",
             "black hole: small packets pass, but large ones are lost from a, b to c",
         ),
+        ({"ac": OUT_LOST}, "problem", CONGESTED),
+        ({"ac": OUT_LOST | {"round_trip_s": 1.0}, "ca": IN_LOST}, "problem", CONGESTED),
         (
             {"ac": BLOCKED | {"accepts_tcp": True}},
             "problem",
