@@ -6,6 +6,7 @@ import pytest
 
 from node.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX
 from node.protocol.messages import LinkProbe
+from node.protocol.model.ids import NodeId
 from node.service.cluster import link_survey
 from node.service.cluster.link_survey import LinkSurvey
 from tests.support.fakes.fakes import LATENCY_S
@@ -42,14 +43,14 @@ async def test_a_survey_ends_in_time_and_leaves_out_what_it_has_not_measured(mon
             await asyncio.Event().wait()
 
     monkeypatch.setattr(link_survey, "PEERS_AT_ONCE", 1)
-    async with InProcessCluster() as cluster:
-        cluster.network.blocked.update([(A, B), (A, C)])
+    last = NodeId("node-4")
+    async with InProcessCluster((A, B, C, last)) as cluster:
         runtime = cluster[A].runtime
         survey = LinkSurvey(runtime.cluster.peers, runtime.adapters.direct, DeadResolver())
         async with asyncio.timeout(SURVEY_S_MAX + 0.1):
             links = await links_of(survey)
         assert links[B]["lookup_s"] == LOOKUP_S_MAX
-        assert "small" not in links[C]
+        assert "small" not in links[last]
 
 
 @simulated
