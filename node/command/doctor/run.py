@@ -185,8 +185,8 @@ def _without_cluster(home: Home) -> list[Check]:
 
 
 def _of_files(home: Home, cluster: Cluster) -> list[Check]:
-    """Checks the cluster's settings and keys, and looks for data that was set aside."""
-    found = [
+    """Checks the cluster's settings, and looks for data that was set aside."""
+    return [
         *settings.cached_rights(cluster),
         *settings.copies_of_messages(cluster),
         *alerts.alerts_delivered(home),
@@ -194,9 +194,6 @@ def _of_files(home: Home, cluster: Cluster) -> list[Check]:
         *journals.journals_moved_aside(cluster),
         *founding.data_kept_aside(cluster),
     ]
-    if not isinstance(home, RemoteHome):
-        found += rotation.shared_keys(home)
-    return found
 
 
 def _without_removed(cluster: Cluster) -> tuple[Cluster, list[ClusterNode]]:
@@ -234,9 +231,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     }
     available = Availability(statuses, every=every)
     blocked = any(
-        each.commands or each.check == "peers"
-        for each in problems
-        if each.check not in ("outposts", "rotation")
+        each.commands or each.check == "peers" for each in problems if each.check != "outposts"
     )
     way_out = recovery.way_out(available, blocked=blocked or bool(full))
     found += way_out
@@ -258,6 +253,9 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
+    # This comes last, because it waits long for a silent node.
+    if not isinstance(home, RemoteHome):
+        found += rotation.shared_keys(home)
 
 
 def _statuses(home: Home, cluster: Cluster, *, link_down: bool) -> Statuses:
