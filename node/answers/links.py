@@ -2,10 +2,6 @@
 
 from typing import Literal, NotRequired, TypedDict
 
-from node.protocol.messages import PROBE_BYTES_MAX
-
-RATE_MBIT = PROBE_BYTES_MAX * 4 / 3 * 8 / 1e6
-"""The size of the probe that measures a rate. Its padding travels in base64."""
 LOOKUP_S_MAX = 3.0
 """A node waits this long for DNS."""
 SURVEY_S_MAX = 7.0
@@ -48,4 +44,6 @@ class Rates(TypedDict):
 
     out_mbit_per_s: NotRequired[float]
     in_mbit_per_s: NotRequired[float]
+    size_mbit: NotRequired[float]
+    """How much was sent each way."""
     round_trip_s: NotRequired[float]

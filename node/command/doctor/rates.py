@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 
-from node.answers.links import RATE_MBIT, Rates
+from node.answers.links import Rates
 from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.doctor.check import NODES_AT_ONCE, Check, Statuses
@@ -96,7 +96,7 @@ def _measure(urls: Mapping[str, str], pair: Pair) -> dict[Pair, float] | None:
     return {
         direction: rate
         for direction, rate in both.items()
-        if rate < THIN_MBIT_PER_S and rate * slow_start_s < RATE_MBIT
+        if rate < THIN_MBIT_PER_S and rate * slow_start_s < rates["size_mbit"]
     }
 
 

@@ -11,7 +11,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from node.answers.links import LOOKUP_S_MAX, RATE_MBIT, SURVEY_S_MAX, Link, ProbeResult, Rates
+from node.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX, Link, ProbeResult, Rates
 from node.peers.peers import Peers
 from node.ports.errors import PeerRefused, TransportError
 from node.ports.sockets import Sockets
@@ -27,6 +27,8 @@ CONNECT_TIMEOUT_S = 1.2
 HEARTBEAT_WAIT_S = 1.2
 """How long to wait for a sign of life from a peer that cannot be reached."""
 RATE_TIMEOUT_S = 3.0
+RATE_MBIT = PROBE_BYTES_MAX * 4 / 3 * 8 / 1e6
+"""The size of the probe that measures a rate. Its padding travels in base64."""
 TRANSFER_S_MIN = 0.002
 """A shorter transfer cannot be told from noise."""
 
@@ -72,6 +74,7 @@ class LinkSurvey:
                 small = await self._probe_once(peer, LinkProbe(), PROBE_TIMEOUT_S)
                 if small.result != "ok":
                     return rates
+                rates["size_mbit"] = RATE_MBIT
                 rates["round_trip_s"] = round(small.took_s, 4)
                 for field, probe in _RATE_PROBES.items():
                     large = await self._probe_once(peer, probe, RATE_TIMEOUT_S)

@@ -119,7 +119,7 @@ def measured(monkeypatch, names, rate_of, round_trip_s=0.01):
     def get(url, path, *_, **__):
         rate = rate_of(url, path)
         body = {"out_mbit_per_s": rate, "in_mbit_per_s": rate, "round_trip_s": round_trip_s}
-        return NodeAnswer(200, body) if rate else NodeAnswer(404, {})
+        return NodeAnswer(200, body | {"size_mbit": 2.1}) if rate else NodeAnswer(404, {})
 
     monkeypatch.setattr(rates, "get", get)
     found = rates.rates_suffice(statuses_of(names), set(permutations(names, 2)))

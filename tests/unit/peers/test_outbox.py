@@ -90,6 +90,7 @@ class Desk:
         detector = SimpleNamespace(
             end_idle=lambda: None,
             watch=lambda node: None,
+            report_stall=lambda node: None,
             doubt=lambda node, urgent: self.doubted.append(node),
         )
         clock = LoopClock()
