@@ -134,6 +134,8 @@ class Peers:
         self.others = frozenset(nodes.others)
         self.pongs: dict[NodeId, Pong] = {}
         """Each peer's last answer to a heartbeat. It is kept when the peer fails or is removed."""
+        self.network_is_faulty = False
+        """The verdict of ``service/sick_network.py`` on this node's own links."""
         self._copied_at: dict[NodeId, float] = {}
         self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []

@@ -55,7 +55,6 @@ class SickNetwork:
 
     def __init__(self, me: NodeId, peers: Peers, direct: Direct, tasks: Tasks) -> None:
         """Probes use ``direct``, so that circuit breakers neither stop nor count them."""
-        self.sick = False
         self._me = me
         self._clock = peers.clock
         self._peers = peers
@@ -72,6 +71,10 @@ class SickNetwork:
         self._sound_at: dict[NodeId, float] = {}
         self._refused_at: dict[NodeId, float] = {}
         """When each peer last refused a probe, as older releases do. Its link is then unknown."""
+
+    @property
+    def sick(self) -> bool:
+        return self._peers.network_is_faulty
 
     def can_send_to(self, peer: NodeId) -> bool:
         """Whether a request that is forwarded to ``peer`` can be expected to arrive."""
@@ -163,7 +166,7 @@ class SickNetwork:
             log.warning("network is faulty")
         elif self.sick and not sick:
             log.info("network is no longer faulty")
-        self.sick = sick
+        self._peers.network_is_faulty = sick
 
     def _is_in_contact(self) -> bool:
         is_pinged = self._clock.now() - self._pinged_at <= CONFIRMED_S

@@ -26,6 +26,8 @@ from node.replica.parts import ClusterView, Environment
 
 TRANSFER_TIMEOUT_S = 3600.0
 STRAGGLERS_S = 0.25
+FAULTY_STALL_S = 3.0
+"""A node whose network is faulty gives up early, so that the client can try another."""
 SYNCS = 3
 """A peer syncs the pack, its index and their folder."""
 CHECKED_BYTES_PER_S = 25e6
@@ -99,7 +101,7 @@ class Distributor:
         willing = set(voters.nodes)
         while True:
             problem = await self._on_quorum(voters, quorum, message, willing, progress, copied)
-            if not (problem and await retry.wait(willing, quorum)):
+            if self._peers.network_is_faulty or not (problem and await retry.wait(willing, quorum)):
                 return problem
 
     async def _on_quorum(
@@ -200,7 +202,8 @@ class Distributor:
                 if asking.done():
                     break
                 idle_s = now - transfer.moved_at
-                if idle_s > patience_s + self._syncs_s(peer) or now - heard_at > stall_s:
+                is_stalled = idle_s > patience_s + self._syncs_s(peer) or now - heard_at > stall_s
+                if is_stalled or (self._peers.network_is_faulty and idle_s > FAULTY_STALL_S):
                     return Reason.TRANSFER_FAILED.worded(
                         f"{peer} staged nothing for {idle_s:.0f} s"
                     )

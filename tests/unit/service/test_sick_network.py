@@ -6,6 +6,7 @@ from contextlib import suppress
 import pytest
 
 from node.ports.errors import NodeError, PeerRefused
+from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import PROBE_BYTES_MAX, LinkProbe, LinkReport
 from node.protocol.model.ids import NodeId
 from node.service.degradation import Cause
@@ -109,6 +110,16 @@ async def test_a_node_that_cannot_move_data_fails_its_probe_until_it_can(
         cluster.network.sent.clear()
         await asyncio.sleep(IDLE_S)
         assert not any(probes(cluster, node) for node in nodes)
+
+
+@simulated
+async def test_a_push_that_waits_for_its_transfer_is_refused_once_the_node_is_sick():
+    async with cluster_with_repository() as cluster:
+        drop_large_packets(cluster, around(cluster, C))
+        async with asyncio.timeout(NOTICED_S):
+            outcome = await cluster.push(C, 1, content=LARGE)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert unready(cluster) == {C}
 
 
 @pytest.mark.parametrize("links", [towards, away_from])
