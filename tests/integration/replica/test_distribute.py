@@ -20,6 +20,7 @@ class FakePeers(SimpleNamespace):
 
     def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
         super().__init__(
+            network_is_faulty=False,
             request=ask,
             suspected=suspected,
             silent=silent,
