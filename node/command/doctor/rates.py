@@ -9,7 +9,7 @@ from collections.abc import Collection, Iterator, Mapping
 from contextlib import suppress
 from functools import partial
 
-from node.answers.links import RATE_MBIT, Rates
+from node.answers.links import Rates
 from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.doctor.check import NODES_AT_ONCE, Check, Statuses
@@ -28,9 +28,9 @@ START_S_MAX = 6.0
 """No round starts later than this."""
 
 
-def rates_suffice(statuses: Statuses, sound: Collection[Pair]) -> list[Check]:
+def rates_suffice(statuses: Statuses, links: Collection[Pair]) -> list[Check]:
     urls = {node.id: node.url for node in statuses}
-    pairs = {(near, far) for near, far in sound if near < far or (far, near) not in sound}
+    pairs = {(near, far) for near, far in links if near < far or (far, near) not in links}
     measured = set[Pair]()
     thin: dict[Pair, float] = {}
     ends_at = time.monotonic() + START_S_MAX
@@ -96,7 +96,7 @@ def _measure(urls: Mapping[str, str], pair: Pair) -> dict[Pair, float] | None:
     return {
         direction: rate
         for direction, rate in both.items()
-        if rate < THIN_MBIT_PER_S and rate * slow_start_s < RATE_MBIT
+        if rate < THIN_MBIT_PER_S and rate * slow_start_s < rates["size_mbit"]
     }
 
 

@@ -1,7 +1,8 @@
 """Measures this node's links for ``doctor``, which interprets the results.
 
-Every probe opens a connection of its own. A probe that fails is repeated once, so that a lost
-packet is not taken for a fault. Whatever the peers do, a survey ends within ``SURVEY_S_MAX``.
+Every probe opens a connection of its own. A probe that fails is repeated once if the peer answers
+heartbeats, so that a lost packet is not taken for a fault. Whatever the peers do, a survey ends
+within ``SURVEY_S_MAX``.
 """
 
 import asyncio
@@ -10,7 +11,7 @@ from contextlib import suppress
 from typing import Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from node.answers.links import LOOKUP_S_MAX, RATE_MBIT, SURVEY_S_MAX, Link, ProbeResult, Rates
+from node.answers.links import LOOKUP_S_MAX, SURVEY_S_MAX, Link, ProbeResult, Rates
 from node.peers.peers import Peers
 from node.ports.errors import PeerRefused, TransportError
 from node.ports.sockets import Sockets
@@ -22,11 +23,12 @@ PEERS_AT_ONCE = 16
 PROBE_TIMEOUT_S = 2.2
 HANGING_S = 1.5
 """A probe that fails after this long has met silence, and not an error."""
-TRIES = 2
 CONNECT_TIMEOUT_S = 1.2
 HEARTBEAT_WAIT_S = 1.2
 """How long to wait for a sign of life from a peer that cannot be reached."""
 RATE_TIMEOUT_S = 3.0
+RATE_MBIT = PROBE_BYTES_MAX * 4 / 3 * 8 / 1e6
+"""The size of the probe that measures a rate. Its padding travels in base64."""
 TRANSFER_S_MIN = 0.002
 """A shorter transfer cannot be told from noise."""
 
@@ -72,6 +74,7 @@ class LinkSurvey:
                 small = await self._probe_once(peer, LinkProbe(), PROBE_TIMEOUT_S)
                 if small.result != "ok":
                     return rates
+                rates["size_mbit"] = RATE_MBIT
                 rates["round_trip_s"] = round(small.took_s, 4)
                 for field, probe in _RATE_PROBES.items():
                     large = await self._probe_once(peer, probe, RATE_TIMEOUT_S)
@@ -145,10 +148,9 @@ class LinkSurvey:
         link["sends_heartbeats"] = heartbeats.has_pinged_since(peer, since)
 
     async def _probe(self, peer: NodeId, probe: LinkProbe) -> _Probed:
-        for _ in range(TRIES):
-            probed = await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
-            if probed.result != "failed":
-                break
+        probed = await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
+        if probed.result == "failed" and peer in self._peers.heartbeats.heard:
+            return await self._probe_once(peer, probe, PROBE_TIMEOUT_S)
         return probed
 
     async def _probe_once(self, peer: NodeId, probe: LinkProbe, timeout_s: float) -> _Probed:
