@@ -101,8 +101,8 @@ class Call:
 
 def shown(scope: Scope) -> list[str]:
     """Returns the first ``Authorization`` header. git-lfs sends two if ``http.extraHeader`` adds
-    one, which is common in CI."""
+    one, which is common in CI. A proxy such as Envoy joins them with a comma."""
     for header, value in scope["headers"]:
         if header == b"authorization":
-            return [value.decode("latin-1")]
+            return [value.decode("latin-1").partition(",")[0]]
     return []

@@ -144,6 +144,12 @@ async def test_knowing_a_hash_gives_no_access_to_files_of_other_repositories(sit
     assert "actions" not in (await site.batch("ada", "upload")).json["objects"][0]
 
 
+async def test_a_ticket_counts_if_a_proxy_has_joined_it_to_a_second_header(site: LfsNode) -> None:
+    ticket = await site.ticket("ada", "download")
+    joined = f"{ticket},Bearer {site.tokens['ada']}"
+    assert (await site.ask(joined, "GET", f"objects/{OID}")).body == LOGO
+
+
 async def test_a_ticket_is_limited_to_one_repository_and_one_operation(
     site: LfsNode, monkeypatch: pytest.MonkeyPatch
 ) -> None:
