@@ -161,6 +161,13 @@ class NodeAnswer:
         return self.status in (429, 503) and self.retry_after_s is not None
 
     @property
+    def is_gateway_error(self) -> bool:
+        """Whether the request may have been passed on, and its answer lost. Envoy reports that
+        with 503, but unlike a node, it sends neither JSON nor ``Retry-After``."""
+        is_foreign = not self.body and self.retry_after_s is None
+        return self.status in GATEWAY_ERRORS or (self.status == 503 and is_foreign)
+
+    @property
     def problem(self) -> Problem:
         return self.body_as(Problem)
 
@@ -248,7 +255,7 @@ def repeating(
             continue
         had_no_effect = answer.status == 429 or answer.problem.get("type") in _WITHOUT_EFFECT
         is_safe = idempotent or had_no_effect
-        is_due = (answer.is_transient and is_safe) or (if_lost and answer.status in GATEWAY_ERRORS)
+        is_due = (answer.is_transient and is_safe) or (if_lost and answer.is_gateway_error)
         if not is_due or not repeats.again(answer.reason, answer.retry_after_s or 0):
             return answer
 

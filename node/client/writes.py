@@ -19,7 +19,6 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.repeats import Repeats
 from node.client.rest import (
-    GATEWAY_ERRORS,
     TIMEOUT_S,
     Body,
     NodeAnswer,
@@ -86,7 +85,7 @@ def write(
             if is_keyed and not error.timed_out and repeats.again(str(error)):
                 continue
             raise doubt from error
-        if is_keyed and answer.status in GATEWAY_ERRORS and repeats.again(answer.reason):
+        if is_keyed and answer.is_gateway_error and repeats.again(answer.reason):
             doubt = CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
             continue
         if basis and answer.status == 412:
@@ -159,7 +158,7 @@ def settled(answer: NodeAnswer, failed: str, shape: type[Body]) -> Body:
     Raises ``CommandError`` for any other outcome."""
     if answer.status == 202:
         raise _still_unknown(answer)
-    if answer.status in GATEWAY_ERRORS:
+    if answer.is_gateway_error:
         raise CommandError(f"outcome unknown: {answer.reason}", Exit.UNKNOWN)
     if not answer.ok:
         raise refuse(answer, failed)

@@ -70,7 +70,8 @@ def push(
             with connection.request(
                 "POST", f"/{name}.git/git-receive-pack", headers, body
             ) as answer:
-                if answer.status in GATEWAY_ERRORS:
+                is_foreign = answer.status == 503 and answer.retry_after_s is None
+                if answer.status in GATEWAY_ERRORS or is_foreign:
                     raise NodeSilent(f"a proxy returned HTTP {answer.status}", sent=True)
                 if answer.status == 200:
                     return _finish(answer, reporter)

@@ -145,6 +145,12 @@ def test_a_refused_repeat_leaves_the_first_outcome_unknown(server: Server) -> No
         repos.create(server.url, "a/b", Recorder())
 
 
+def test_a_push_that_a_proxy_answers_with_503_has_an_unknown_outcome(server: Server) -> None:
+    script(server, (503, b"upstream connect error or disconnect/reset before headers", {}))
+    with refused(Exit.UNKNOWN, "outcome unknown"):
+        push(server.url, "a/b", {"refs/heads/main": "1" * 40}, None, Recorder())
+
+
 def test_a_push_to_a_busy_node_is_repeated(server: Server) -> None:
     report = pkt(b"\x01" + pkt(b"unpack ok") + pkt(b"ok refs/heads/main") + FLUSH_PKT) + FLUSH_PKT
     asked = script(server, refusal("busy"), (200, report, {}))

@@ -62,7 +62,7 @@ def test_an_unknown_outcome_exits_with_5_and_names_the_transaction(server: Serve
         repos.create(server.url, "alice/project", Recorder())
 
 
-@pytest.mark.parametrize("status", [502, 504])
+@pytest.mark.parametrize("status", [502, 503, 504])
 def test_a_write_that_a_proxy_gives_up_on_is_reported_as_unknown(
     server: Server, status: int
 ) -> None:
