@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -50,7 +50,7 @@ test-all: test-tools ## install more programs, run every test
 	$(PYTEST) $(TESTS)
 
 # The proofs run side by side, so their programs are installed first.
-proofs: test-tools .venv/kubernetes/chart .venv/proxies/bin/traefik .venv/seaweedfs/bin/weed ## every check of verification.md, in two hours; resumes, and writes the tables (root, Docker); ARGS=--help
+proofs: test-tools network-tools .venv/kubernetes/chart .venv/proxies/bin/traefik .venv/seaweedfs/bin/weed ## every check of verification.md, in two hours; resumes, and writes the tables (root, Docker); ARGS=--help
 	$(PY) -m tests.proofs $(ARGS)
 
 SCHEDULES = 100000
@@ -103,6 +103,9 @@ test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs with a Seaweed
 test-proxies: setup backend all-clients .venv/proxies/bin/traefik ## stock git through nginx, HAProxy and Traefik while nodes restart (micromamba)
 	$(PY) -m tests.longruns.proxies nginx $(CURDIR)/.venv/proxies/sbin/nginx haproxy $(CURDIR)/.venv/proxies/bin/traefik $(ARGS)
 
+test-network: setup clients network-tools ## five nodes on thin, lossy and broken links (root); ARGS=--list
+	$(PY) -m tests.longruns.network $(ARGS)
+
 test-octokit: setup ## GitHub's JavaScript client (npm)
 	$(PY) -m tests.longruns.clients.octokit
 
@@ -134,7 +137,7 @@ images: ## substitutes for the container images, from Debian's packages (root)
 
 setup: system .venv/.installed ## git, rabbitmq-server if permitted, .venv with locked dependencies
 
-test-tools: setup watchers browser backend all-clients gitea terraform oidc semantic-release
+test-tools: setup watchers browser backend all-clients gitea terraform oidc semantic-release envoy
 
 system:
 	@tools/system
@@ -148,10 +151,14 @@ backend: system
 clients: system
 	@tools/clients
 
+network-tools: system
+	@. tools/lib.sh; for program in tc nft dnsmasq sysctl; do PATH="$$PATH:/usr/sbin:/sbin" command -v $$program >/dev/null || \
+		{ apt_install iproute2 nftables dnsmasq-base procps; exit; }; done
+
 all-clients: system .venv/.installed
 	@tools/clients all
 
-gitea terraform semantic-release: .venv/.installed
+gitea terraform semantic-release envoy: .venv/.installed
 	@tools/$@
 
 oidc: system .venv/.installed

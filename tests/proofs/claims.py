@@ -125,6 +125,19 @@ FAULTS = [
         cores=0.5,
     ),
     Proof(
+        "network",
+        "An imperfect network delays requests, and does not fail them",
+        "make test-network",
+        7,
+        "In {} cases, {} requests succeeded. The other {} met a long outage or an unready node",
+        (
+            r"^in all: (\d+) cases passed",
+            r"^in all: .* (\d+) requests succeeded",
+            r"^in all: .* and (\d+) failed",
+        ),
+        cores=2,  # it checks how soon requests are refused
+    ),
+    Proof(
         "counter",
         "REST commits count once",
         "longruns.clients.counter --kills 5",
@@ -322,6 +335,14 @@ OPERATIONS = [
         "git never reported the opposite, in {} pushes. With the manual's settings, "
         "restarts failed none",
         (r": (\d+) written",),
+    ),
+    Proof(
+        "mesh",
+        "A cluster works behind Istio's proxy",
+        "make test-slow TESTS=tests/longruns/mesh",
+        3,
+        "In {} configurations, a kill lost no push, and a rolling restart failed no request",
+        (r"\b(\d+) passed in ",),
     ),
     Proof(
         "migration",

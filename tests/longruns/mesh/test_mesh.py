@@ -63,7 +63,9 @@ def test_no_push_is_lost_or_misreported_in_a_mesh(tmp_path, broker, http2):
 
         check_large_requests(mesh, traffic, voters[0], outsider)
         check_proxies_carry_everything(mesh, outsider, broker, http2)
-        check_kill(mesh, traffic, voters[0], outsider)
+        favorite = max(voters, key=lambda voter: forwarded_bytes(mesh, outsider, voter))
+        check_kill(mesh, traffic, favorite, outsider)
+        check_death_after_deciding(mesh, traffic, favorite, outsider)
         check_rolling_restart(mesh, traffic)
 
         for number in PODS:
@@ -91,8 +93,8 @@ def check_large_requests(mesh, traffic, voter, outsider):
 
 def check_proxies_carry_everything(mesh, outsider, broker, http2):
     forwarding = mesh.pods[outsider].sidecar
-    forwarded_bytes = forwarding.count(r"cluster\.pod-\d\.upstream_cx_tx_bytes_total")
-    assert forwarded_bytes > sum(job.size for job in LARGE)
+    sent = sum(forwarded_bytes(mesh, outsider, number) for number in PODS)
+    assert sent > sum(job.size for job in LARGE)
     assert forwarding.count(r"http\.outbound\.downstream_rq_1xx") > 0
     for pod in mesh.pods.values():
         count = pod.sidecar.count
@@ -114,8 +116,6 @@ def check_kill(mesh, traffic, voter, outsider):
         killed_at = time.monotonic()
         assert traffic.send(mesh.route(voter), Job("push", 200)).refused
         wait_for_requests(traffic, len(others) * len(STEADY))
-        victim.start_node()
-        victim.wait_ready()
 
     assert mesh.pods[outsider].sidecar.count(rf"cluster\.pod-{voter}\.upstream_rq_503") > 0
     assert victim.sidecar.count(r"cluster\.node\.upstream_cx_connect_fail") > 0
@@ -124,6 +124,26 @@ def check_kill(mesh, traffic, voter, outsider):
         under_way = each.began_at < killed_at and each.ended_at > killing_at
         forwarded = each.route == mesh.route(outsider)
         assert each.ok or to_victim or (forwarded and under_way), each
+
+
+def check_death_after_deciding(mesh, traffic, voter, outsider):
+    """The sidecar's 503 is no refusal if it answers a push that the node has taken."""
+    victim = mesh.pods[voter]
+    victim.start_node(GITQUORUM_FAULT_POINTS='["before-commit-sent"]')
+    victim.wait_ready()
+
+    def failed_push():
+        sent = traffic.send(mesh.route(outsider), Job("push", 200))
+        return None if sent.ok else sent
+
+    lost = wait(failed_push, what="a push is forwarded to the node that then dies")
+    assert "fault before-commit-sent fired" in victim.log.read_text()
+    assert "outcome unknown" in lost.said
+    (ref,) = lost.refs
+    assert ref in traffic.send(mesh.route(outsider), Job("list")).refs
+    victim.node.wait(10)
+    victim.start_node()
+    victim.wait_ready()
 
 
 def check_rolling_restart(mesh, traffic):
@@ -158,6 +178,10 @@ def restart(mesh, pod):
     pod.sidecar.start()
     pod.wait_ready()
     mesh.publish(PODS)
+
+
+def forwarded_bytes(mesh, sender, receiver):
+    return mesh.pods[sender].sidecar.count(rf"cluster\.pod-{receiver}\.upstream_cx_tx_bytes_total")
 
 
 def wait_for_requests(traffic, more):

@@ -69,7 +69,7 @@ class Request:
     outcome: Outcome = Outcome.UNKNOWN
     said: str = ""
     refs: dict[str, str] = field(default_factory=dict)
-    """The refs that a push creates."""
+    """The refs that a push creates, or that a read has shown."""
 
     def __repr__(self):
         said = " ".join(self.said.split())[-300:]
@@ -154,7 +154,8 @@ class Traffic:
     def untruths(self):
         """Describes each read that missed an acknowledged write, and each refused push that a read
         has shown."""
-        visible = [each for each in self.requests if each.refused and self._seen & each.refs.keys()]
+        refused = (each for each in self.requests if each.refused)
+        visible = (each for each in refused if not self._seen.isdisjoint(each.refs))
         return self._wrong_reads + [f"a refused push is visible: {each}" for each in visible]
 
     def _push(self, request, folder):
@@ -213,6 +214,7 @@ class Traffic:
             self._wrong_reads.append(f"a large file differs: {request}")
 
     def _compare(self, request, shown, expected):
+        request.refs = shown
         self._seen.update(shown)
         missing = expected.items() - shown.items()
         if request.ok and missing:

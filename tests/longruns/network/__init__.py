@@ -1,0 +1,1 @@
+"""Five nodes on an imperfect network, in network namespaces."""
