@@ -47,7 +47,7 @@ def clean(trial):
 def thin_3(trial):
     """All links have 3 Mbit/s, and carry pushes of 30 to 300 kB."""
     _work_on_thin_links(trial, 3, MEDIUM)
-    trial.check_doctor()
+    trial.check_doctor("thin link")
 
 
 def thin_8(trial):
@@ -160,7 +160,7 @@ def slow_dns(trial):
         trial.nodes.restart(restarted)
         for job in SMALL:
             trial.send(restarted, job)
-    trial.check_doctor()
+    trial.check_doctor("slow DNS")
 
 
 def no_inbound(trial):
@@ -168,6 +168,7 @@ def no_inbound(trial):
     trial.sick = trial.voters[2]
     trial.faults.block_inbound(trial.sick, PORT)
     _work_beside_sick_node(trial)
+    trial.check_doctor("one-way block")
 
 
 def black_hole(trial):
@@ -175,6 +176,7 @@ def black_hole(trial):
     trial.sick = trial.voters[2]
     trial.faults.lose_large_packets(trial.sick, 1300)
     _work_beside_sick_node(trial)
+    trial.check_doctor("black hole", "large packets are probably lost")
 
 
 def _work_on_thin_links(trial, mbit_per_s, jobs):
@@ -187,7 +189,6 @@ def _work_on_thin_links(trial, mbit_per_s, jobs):
 def _work_beside_sick_node(trial):
     trial.work(MEDIUM)
     trial.check_healthy_nodes_stayed_ready()
-    trial.check_doctor()
 
 
 CASES = {

@@ -15,7 +15,8 @@ from tests.support.cluster.traffic import Job, Traffic
 WORK_S = 12
 ANSWER_S = 62
 """A request is answered within a minute. The rest is for git."""
-DOCTOR_S = 30
+DOCTOR_S = 28
+"""The manual promises 25 s. The rest is for starting Python."""
 COPIES_MAX = 4
 """A forwarded push crosses the network three times. The rest is for headers and for repeats."""
 IDLE_BYTES_PER_S = 200_000
@@ -130,13 +131,16 @@ class Trial:
             statuses = {status for _, status in self._probes[host]}
             self.expect(503 not in statuses, f"node-{host} failed its probe")
 
-    def check_doctor(self):
+    def check_doctor(self, *findings):
+        """``doctor`` must end in time, and name one of the findings if any are given."""
         try:
             ran = self.nodes.gitquorum("doctor", host=self.voters[0], ok=False, timeout_s=DOCTOR_S)
         except TimeoutExpired:
             self.problems.append(f"doctor did not end within {DOCTOR_S} s")
             return
         self.notes.append(f"doctor exited with {ran.code} after {ran.seconds:.0f} s")
+        is_named = not findings or any(finding in ran.said for finding in findings)
+        self.expect(is_named, f"doctor did not name the fault:\n{ran.said}")
 
     def _has_done(self, jobs, before):
         return {each.job for each in self.traffic.requests[before:]} >= set(jobs)
