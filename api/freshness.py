@@ -55,9 +55,10 @@ async def refresh_records(access: Access, headers: Mapping[str, str]) -> None:
     """Refreshes the access records before they are shown. Without a majority, the node's own
     records are still useful, so this raises ``ReadUnavailable`` only if the request itself asks for
     a linearizable read."""
-    is_fresh = await access.try_refresh()
     asked = headers.get(CONSISTENCY_HEADER, "").strip().lower()
-    if asked == Consistency.LINEARIZABLE.value and not is_fresh:
+    needed = asked == Consistency.LINEARIZABLE.value
+    is_fresh = await access.try_refresh(needed=needed)
+    if needed and not is_fresh:
         raise ReadUnavailable(
             "this node cannot confirm the access records without a majority: try again, "
             "or ask another node"

@@ -22,6 +22,7 @@ import msgspec
 from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from api.authorization import PROBES
 from api.forwarding.upstream import (
     CONTEXT_HEADER,
     OFFER_HEADER,
@@ -114,7 +115,9 @@ class HttpForwarding:
                 return await app(scope, receive, send)
             body = _Body(receive)
             retry = self._upstream.routing.retry()
-            with Patience():
+            with Patience() as patience:
+                # A probe is there to report an outage.
+                patience.exhausted = scope["path"] in PROBES
                 while await self._serve(app, scope, body, send, retry):
                     body = _Body(body.replay())
 

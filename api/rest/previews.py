@@ -69,7 +69,7 @@ class PreviewRoutes:
         """Show whether deleting the repository would use the trash, and what would happen to its
         wiki."""
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
-        if not await self._service.access.try_refresh():
+        if not await self._service.access.try_refresh(needed=True):
             raise problem("read-unavailable", "This node cannot confirm the settings of the trash.")
         access = self._service.access.state
         repo_id = access.lists.shown(register)

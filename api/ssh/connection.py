@@ -144,7 +144,7 @@ class SshConnection:
     async def _refresh(self) -> bool:
         with Patience():
             for _ in range(TRIES):
-                if await self._access.try_refresh():
+                if await self._access.try_refresh(needed=True):
                     return True
         return False
 

@@ -80,6 +80,7 @@ class Majority:
             found = await self.gather(voters, own, set_aside)
         if len(found) < voters.majority:
             raise self._too_few(voters, own, found, set_aside)
+        self._peers.outages.on_majority(voters.nodes)
         return found
 
     def check(self, voters: VoterSet, own: Status) -> None:

@@ -4,9 +4,9 @@ A step of a request that finds no majority calls ``Retry.wait``, and tries again
 true. Reads, writes, transfers, forwarding and the confirmation of rights all do. Once the majority
 has been missing for ``outage_wait_s``, nothing waits, so refusals are quick again.
 
-A step waits outside the limiters, so it delays no request for another repository. It then starts
-over, which checks the client's rights again. Only code that runs inside a ``Patience`` waits.
-Background jobs have retries of their own.
+A read or a write waits without a slot, so it delays no request for another repository. It then
+starts over, which checks the client's rights again. Only code that runs inside a ``Patience``
+waits. Background jobs have retries of their own.
 """
 
 import asyncio
@@ -17,6 +17,7 @@ from contextvars import ContextVar
 from typing import Self
 
 from node.common.backoff import Backoff
+from node.common.bounded_dict import BoundedDict
 from node.common.waiters import Waiters
 from node.config import Config
 from node.ports.errors import NoMajority
@@ -29,6 +30,8 @@ POLL_S = 0.25
 """How often a waiting request checks whether it has an alternative."""
 NOTICE_S = 1.0
 """The client is told of a wait that has lasted this long."""
+GIVEN_UP_MAX = 256
+"""The number of voter sets whose long outage is remembered."""
 
 
 def no_alternative() -> bool:
@@ -85,6 +88,8 @@ class Outages:
         self._peers = frozenset(peers)
         self._missing_since = dict.fromkeys(peers, clock.now())
         self._waiters = Waiters()
+        self._given_up_at = BoundedDict[frozenset[NodeId], float](GIVEN_UP_MAX)
+        """When a request last gave up on these voters. They may answer only heartbeats."""
 
     def update(self, peers: frozenset[NodeId], suspected: frozenset[NodeId]) -> None:
         now = self._clock.now()
@@ -92,9 +97,15 @@ class Outages:
         self._missing_since = {node: self._missing_since.get(node, now) for node in suspected}
         self._waiters.wake()
 
-    def retry(self) -> "Retry":
-        """Returns the state for the attempts of one step."""
-        return Retry(self, self._clock, self._wait_s)
+    def on_majority(self, voters: Collection[NodeId]) -> None:
+        """Records that a majority of the voters has answered a query, which ends their outage."""
+        for given_up in [each for each in self._given_up_at if each.issubset(voters)]:
+            del self._given_up_at[given_up]
+
+    def retry(self, outages_max: int = 1) -> "Retry":
+        """Returns the state for the attempts of one step. A long transfer may meet several
+        outages, but must also end if its bytes never arrive."""
+        return Retry(self, self._clock, self._wait_s, outages_max)
 
     def lacks(self, voters: Collection[NodeId], needed: int) -> bool:
         """Whether fewer than ``needed`` of the voters are reachable. This node is reachable."""
@@ -127,7 +138,10 @@ class Outages:
         give_up_at = min(
             outage_began_at + self._wait_s, began_at + self._limit_s - patience.waited_s
         )
-        if began_at >= give_up_at or self.waiting >= self.waiting_max:
+        is_known = began_at < self._given_up_at.get(frozenset(voters), -math.inf) + self._wait_s
+        if is_known or began_at >= give_up_at:
+            return self._give_up(patience, voters)
+        if self.waiting >= self.waiting_max:
             patience.exhausted = True
             return False
 
@@ -138,12 +152,17 @@ class Outages:
                     await asyncio.sleep(pause_s)
                 await self._until_reachable(patience, voters, needed, failing_since)
         except TimeoutError:
-            patience.exhausted = True
+            return self._give_up(patience, voters)
         finally:
             self.waiting -= 1
             patience.awaited = ""
             patience.waited_s += self._clock.now() - began_at
         return not patience.exhausted
+
+    def _give_up(self, patience: Patience, voters: Collection[NodeId]) -> bool:
+        patience.exhausted = True
+        self._given_up_at[frozenset(voters)] = self._clock.now()
+        return False
 
     async def _until_reachable(
         self, patience: Patience, voters: Collection[NodeId], needed: int, failing_since: float
@@ -161,8 +180,9 @@ class Outages:
 class Retry:
     """The attempts of one step of a request."""
 
-    def __init__(self, outages: Outages, clock: Clock, wait_s: float) -> None:
+    def __init__(self, outages: Outages, clock: Clock, wait_s: float, outages_max: int) -> None:
         self._outages = outages
+        self._outages_left = outages_max
         self._clock = clock
         self._wait_s = wait_s
         self._failing_since = -math.inf
@@ -177,8 +197,9 @@ class Retry:
         """Waits after an attempt that ``needed`` of the voters did not answer.
         Returns whether to try again. Leave out the voters that have refused."""
         now = self._clock.now()
-        # An attempt that has run this long, such as a large transfer, has met a new outage.
-        if now - self._attempted_at > self._wait_s:
+        is_new_outage = now - self._attempted_at > self._wait_s
+        if is_new_outage and self._outages_left:
+            self._outages_left -= 1
             self._failing_since = now
         self._pause_s = PAUSES.after(self._pause_s)
         again = await self._outages.wait(voters, needed, self._failing_since, self._pause_s)

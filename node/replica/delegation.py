@@ -10,6 +10,7 @@ A voter calls ``delegate_to_owner`` if the repository is busy (C9). It recalls t
 owner does not answer.
 """
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from msgspec import structs
@@ -77,6 +78,7 @@ async def delegate_to_voter(
     register: Register,
     submitted: Submitted,
     refusal: Outcome,
+    is_withdrawn: Callable[[], bool],
 ) -> Outcome:
     """Pass the request to a voter.
     The local coordinator answered with ``refusal``, and never proposed that transaction ID."""
@@ -98,7 +100,9 @@ async def delegate_to_voter(
             continue
 
         try:
-            reply = await _send_despite_outage(config, cluster.peers, peer, message, voters)
+            reply = await _send_despite_outage(
+                config, cluster.peers, peer, message, voters, is_withdrawn
+            )
         except TransportError as error:
             unknown = refusal.with_reason(f"it was passed to {peer}: {error}", OutcomeKind.UNKNOWN)
             return replace(unknown, sent=True)
@@ -143,16 +147,22 @@ async def _send(config: Config, peers: Peers, peer: NodeId, message: Delegate) -
 
 
 async def _send_despite_outage(
-    config: Config, peers: Peers, peer: NodeId, message: Delegate, voters: VoterSet
+    config: Config,
+    peers: Peers,
+    peer: NodeId,
+    message: Delegate,
+    voters: VoterSet,
+    is_withdrawn: Callable[[], bool],
 ) -> Delegated:
-    """Sends the request to the same voter again if a short outage has cost its answer.
-    The voter gives a repeated message the same answer."""
+    """Sends the request to the same voter again if a short outage has cost its answer. The voter
+    gives a repeated message the same answer. The first copy may be lost too, so nothing is sent
+    once the client has left, or its rights are no longer confirmed."""
     with Patience():
         while True:
             try:
                 return await _send(config, peers, peer, message)
             except TransportError:
-                if not await peers.outages.outlast(voters.nodes, voters.majority):
+                if not await peers.outages.outlast(voters.nodes, voters.majority) or is_withdrawn():
                     raise
 
 

@@ -182,6 +182,8 @@ class ReplicaHost:
         self._delegations: dict[TxnId, asyncio.Task[None]] = {}
         """The tasks that wait for an owner's reply, by submitted ID. A recall may end a request
         before that reply comes."""
+        self._passed_on: dict[TxnId, bool] = {}
+        """The requests that wait for a voter's reply (P15), and whether each is withdrawn."""
 
         self.packs = Packs(
             env.config, storage, cluster, activity.transfers, repository, lambda: self.peers
@@ -456,6 +458,8 @@ class ReplicaHost:
     def withdraw(self, txn: TxnId) -> None:
         """Refuses a request that is still queued, and recalls a delegated one.
         A proposal runs to its outcome."""
+        if txn in self._passed_on:
+            self._passed_on[txn] = True
         self.feed(Withdrawn(txn))
 
     def waits_for(self, txn: TxnId) -> str:
@@ -770,14 +774,19 @@ class ReplicaHost:
         submitted = self._answers.submitted(txn)
         if submitted and submitted.in_round is None and submitted.kind not in _NEVER_DELEGATED:
             self._activity.transactions.delegated(txn)
-            outcome = await delegate_to_voter(
-                self._env.config,
-                self._storage.store,
-                self._cluster,
-                self.register,
-                submitted,
-                outcome,
-            )
+            self._passed_on[txn] = False
+            try:
+                outcome = await delegate_to_voter(
+                    self._env.config,
+                    self._storage.store,
+                    self._cluster,
+                    self.register,
+                    submitted,
+                    outcome,
+                    is_withdrawn=lambda: self._passed_on[txn],
+                )
+            finally:
+                del self._passed_on[txn]
 
         follows = self.has_copy or self.repository == ACCESS_REPOSITORY.key
         if outcome.position is not None and follows:

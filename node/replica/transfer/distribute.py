@@ -40,6 +40,7 @@ REPACK_BYTES_PER_S = 1e5
 """That time grows by one second for this many bytes."""
 BUFFERED_BYTES_MAX = 2 * 1024**2
 """Sockets and proxies may hold this much of a pack. This node does not see that part move."""
+OUTAGES_MAX = 8
 SHARED_BYTES_PER_S = SLOWEST_BYTES_PER_S / 4
 """The speed of a transfer that shares the slowest link with several others."""
 
@@ -97,7 +98,7 @@ class Distributor:
         )
         voters = register.voters
         quorum = self._nodes.quorum(register.repository, voters)
-        retry = self._peers.outages.retry()
+        retry = self._peers.outages.retry(outages_during(sum(pack.size_bytes for pack in packs)))
         willing = set(voters.nodes)
         while True:
             problem = await self._on_quorum(voters, quorum, message, willing, progress, copied)
@@ -228,6 +229,11 @@ def problem_in(reply: Staged, what: str) -> str:
     problem = f"{what}: {reply.reason}"
     reason = from_code(reply.code)
     return reason.worded(problem) if reason else problem
+
+
+def outages_during(size_bytes: int) -> int:
+    """How many separate outages a transfer of this size outlasts."""
+    return min(1 + size_bytes // BUFFERED_BYTES_MAX, OUTAGES_MAX)
 
 
 def buffered_s(size_bytes: int) -> float:

@@ -26,6 +26,7 @@ from node.replica.transfer.distribute import (
     CHECKED_BYTES_PER_S,
     STRAGGLERS_S,
     buffered_s,
+    outages_during,
     problem_in,
 )
 from node.replica.transfer.file_copies import FileCopies, gathered
@@ -134,7 +135,7 @@ class Relays:
                 voters.nodes,
                 own=int(self._config.me in voters.nodes),
                 quorum=self._cluster.nodes.quorum(repository, voters),
-                retry=self._cluster.peers.outages.retry(),
+                retry=self._cluster.peers.outages.retry(outages_during(file.size_bytes)),
             )
             self._relays[upload] = relay
             try:

@@ -309,7 +309,7 @@ class Access:
         holder = catalog.lists.holder(name.key) if allowed else None
         if holder and self._may_be_recovered(holder):
             # No label announces a recovery; if the refresh fails, local reads use the old ID.
-            await self._confirm()
+            await self._confirm_once(self._limit_s)
         confirmed = not allowed or catalog.lists.holder(name.key) or await self._confirm()
         found = catalog.lists.resolve(name, self.state.detour(requested_name(name).key))
         if confirmed:
@@ -553,14 +553,16 @@ class Access:
                 if self._version >= stamp.version:
                     self._age.resume(stamp)
 
-    async def try_refresh(self) -> bool:
-        """Refreshes the records from a majority, with a new query. Returns whether it succeeded."""
-        return self.open or await self._confirm()
+    async def try_refresh(self, *, needed: bool = False) -> bool:
+        """Refreshes the records from a majority, with a new query. Returns whether it succeeded.
+        It waits through a short outage only if ``needed``, that is, if the caller cannot do with
+        the local records."""
+        return self.open or await (self._confirm() if needed else self._confirm_once(self._limit_s))
 
     async def require_fresh(self) -> None:
         """Like ``try_refresh``, for a write. Even "not found" or "unchanged" needs this.
         Raises ``ReadUnavailable``."""
-        if not await self.try_refresh():
+        if not await self.try_refresh(needed=True):
             raise ReadUnavailable("access rights cannot be changed without a majority")
 
     async def probe(self) -> bool:

@@ -50,7 +50,7 @@ class AuthTimeSenders:
         key = _key(issuer)
         if key in self._seen or await advertises_auth_time(self._access.issuers, issuer):
             return True
-        if not await self._access.try_refresh():
+        if not await self._access.try_refresh(needed=True):
             problem = f"this node cannot ask its peers whether {issuer.name} sends auth_time"
             raise SignInUnavailable(f"nothing was confirmed, because {problem}: try again")
         return self._is_stored(key)

@@ -21,6 +21,9 @@ REMEMBERED_S = 2 * STAGE_S
 """How long an answer is cached for duplicate messages.
 A sender resends a message only right after a connection breaks, or after a short outage."""
 
+_Attempt = tuple[NodeId, TxnId, int]
+"""The sender, the request, and the number of its attempt."""
+
 
 class DelegatedWrites:
     """Submits delegated requests.
@@ -41,13 +44,13 @@ class DelegatedWrites:
         self._replicas = replicas
         self._disk = disk
         self._tasks = tasks
-        self._answers = BoundedDict[tuple[NodeId, TxnId], asyncio.Task[Delegated]](REMEMBERED_MAX)
+        self._answers = BoundedDict[_Attempt, asyncio.Task[Delegated]](REMEMBERED_MAX)
 
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
         """Coordinate a delegated request. A repeated message gets the same answer as the first."""
         if message.in_round:
             return await self._take_delegation(sender, message, message.in_round)
-        key = sender, message.request.txn
+        key = sender, message.request.txn, message.tries
         if key not in self._answers:
             self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
             asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)

@@ -31,6 +31,9 @@ from node.replica.transfer.relay import Relays
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 
+CHUNK_BYTES = 128 * 1024
+"""A pack in memory is sent in pieces, so that a push sees its progress on a thin link."""
+
 
 @dataclass(frozen=True, slots=True)
 class PeerTransfers:
@@ -83,7 +86,7 @@ class PeerTransfers:
         inline = in_memory or await journal.inline_pack(message.pack)
         if inline is not None:
             content = inline.index if message.index else inline.pack
-            return _once(content[message.offset :])
+            return self._from_memory(content[message.offset :], sender, message)
 
         stream = await store.reader.open_pack(
             replica.register.name, message.pack, message.index, message.offset
@@ -91,6 +94,13 @@ class PeerTransfers:
         if stream is None:
             return None
         return self._watched(stream, sender, message, replica.applied_register)
+
+    async def _from_memory(
+        self, content: bytes, sender: NodeId, message: Download
+    ) -> AsyncIterator[bytes]:
+        for at in range(0, len(content), CHUNK_BYTES):
+            self.distributor.moved(sender, message.pack.sha256)
+            yield content[at : at + CHUNK_BYTES]
 
     async def _watched(
         self, stream: AsyncIterator[bytes], sender: NodeId, message: Download, register: Register
@@ -115,7 +125,3 @@ class PeerTransfers:
         finally:
             if (close := getattr(stream, "aclose", None)) is not None:
                 await close()
-
-
-async def _once(data: bytes) -> AsyncIterator[bytes]:
-    yield data

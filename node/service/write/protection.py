@@ -137,7 +137,7 @@ class Protector:
         else:
             judged = await self._by_rules(name, who, updates, quarantine, revalidation)
         if judged.refusals:
-            if not await self._access.try_refresh():
+            if not await self._access.try_refresh(needed=True):
                 reason = "this node cannot confirm the protection rules with its peers: push again"
                 raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
             register = (await self._replicas.get(name.key)).applied_register

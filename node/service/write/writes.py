@@ -393,8 +393,12 @@ class Writes:
             needs_admission = outcome.code in (Reason.RELABELED, Reason.RIGHTS_UNCONFIRMED)
             gc_began = outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED
             revalidate = write.revalidate
-            if await self._outlast(write, outcome, retry, began_at):
-                write = await self._with_next_txn(write, outcome)
+            has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
+            if outcome.unanswered and has_time:
+                resubmission = await self._after_outage(write, outcome, retry)
+                if resubmission is None:
+                    break
+                write = resubmission
             elif not checks_left:
                 break
             elif needs_admission and write.admit is not always:
@@ -416,28 +420,32 @@ class Writes:
             return outcome
         return outcome.with_causes(self._cluster.peers.suspicion_causes())
 
-    async def _outlast(
-        self, write: WriteRequest, outcome: Outcome, retry: Retry, began_at: float
-    ) -> bool:
-        """Waits for the voters if the write was aborted because they were silent.
-        Returns whether to submit it again."""
-        has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
-        if not (outcome.unanswered and has_time):
-            return False
-
+    async def _after_outage(
+        self, write: WriteRequest, abort: Outcome, retry: Retry
+    ) -> WriteRequest | None:
+        """Waits for voters whose silence has aborted the write, and returns what to submit next.
+        Meanwhile a lookup must not report the abort, because the write may yet commit."""
         repository = write.name.key
         replica = await self._replicas.get(repository)
         voters = replica.voters
         if not (replica.votes or replica.has_copy):
             voters = self._cluster.locator.likely_voters(repository)
         quorum = self._cluster.nodes.quorum(repository, voters)
-        async with write.wait.interruptible("a quorum"):
-            return await retry.wait(voters.nodes, quorum)
+
+        resubmission = await self._with_next_txn(write, abort)
+        goes_on = False
+        try:
+            async with write.wait.interruptible("a quorum"):
+                goes_on = await retry.wait(voters.nodes, quorum)
+        finally:
+            if write.keeps_txn and not goes_on:
+                await self.amend(write.request.txn, abort)
+        return resubmission if goes_on else None
 
     async def _with_next_txn(self, write: WriteRequest, rejection: Outcome) -> WriteRequest:
         """Gives a resubmission a new ID, unless a client may look up the present one. In that case
         the rejection is removed from the record. The request continues with its rejected attempt
-        if that was never proposed, and otherwise with the next (C6)."""
+        if that was certainly never proposed, and otherwise with the next (C6)."""
         txn = write.request.txn
         write = replace(write, watch=None)
         if not write.keeps_txn:
@@ -447,7 +455,7 @@ class Writes:
         unknown = Outcome(OutcomeKind.UNKNOWN, txn, reason="it was to be checked again", sent=False)
         await self.amend(txn, unknown)
         attempt = int(rejection.txn.partition(".")[2] or 1)
-        return replace(write, tries=attempt + 1 if rejection.sent else attempt)
+        return replace(write, tries=attempt + 1 if rejection.unanswered else attempt)
 
     async def _submit_once(self, write: WriteRequest, began_at: float, *, first: bool) -> Outcome:
         """Waits for a write slot, checks the client's rights, which may have changed meanwhile, and
@@ -468,6 +476,10 @@ class Writes:
         if replica.votes and outages.lacks(voters, quorum):
             async with write.wait.interruptible("a quorum"):
                 await outages.outlast(voters, quorum)
+        if not self._access.known:
+            # The confirmation may wait through an outage, and must not do so in a write slot.
+            with write.wait.on("the confirmation of its rights"):
+                await write.admit()
 
         async def leave_slot_in_outage() -> None:
             """A write that waits for missing voters must not delay other repositories."""

@@ -2,6 +2,7 @@
 
 import asyncio
 
+from tests.support.asgi import ask
 from tests.support.cluster.harness import git
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.outposts import world
@@ -55,3 +56,17 @@ async def test_a_push_that_waits_for_its_home_goes_to_the_outpost_once_that_take
         await until(lambda: w.cluster[B].runtime.cluster.peers.silent, 30, 0.02)
         await bob.push()
         assert w.refs("eu")["refs/heads/main"] == tip
+
+
+async def test_a_probe_reports_an_outage_without_waiting_for_it(tmp_path):
+    async with forwarding_site(tmp_path, nodes=(A, B, C), **QUICK) as site:
+        ada = await site.account("ada")
+        peers = site.cluster[A].runtime.cluster.peers
+        site.cluster.network.cut = {frozenset((A, other)) for other in peers.others}
+        await until(lambda: peers.silent == peers.others, 30, 0.02)
+        health = asyncio.ensure_future(
+            ask(site.apps[A], "GET", "/health", b"", {"Authorization": f"Bearer {ada.token}"})
+        )
+        await until(lambda: peers.outages.waiting or health.done(), 30, 0.02)
+        assert not peers.outages.waiting
+        await health

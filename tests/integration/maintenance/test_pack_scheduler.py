@@ -18,8 +18,7 @@ from node.common.counts import Load
 from node.hooks import events
 from node.maintenance.housekeeping import pack_scheduler
 from node.placement.moves import handovers, rebalancer
-from node.protocol.messages import Commit, Stage, Vote
-from node.protocol.messages import Download, Stage
+from node.protocol.messages import Commit, Download, Stage, Vote
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.ids import NodeId
 from node.protocol.model.register import Register

@@ -61,7 +61,7 @@ class FakeAccess:
     async def resolve(self, name, by):
         return self.state.lists.resolve(name)
 
-    async def try_refresh(self) -> bool:
+    async def try_refresh(self, needed=False) -> bool:
         return self.known
 
     probe = try_refresh

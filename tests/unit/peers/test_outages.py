@@ -9,18 +9,36 @@ from node.access.rules import Ruling
 from node.peers.outages import Patience
 from node.ports.errors import AccessRefused, NoAnswer, NoMajority
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import Claim, Download, DownloadFile, Prepare, Stage, Vote
+from node.protocol.messages import (
+    Claim,
+    Delegate,
+    Download,
+    DownloadFile,
+    Ping,
+    Pong,
+    Prepare,
+    Stage,
+    Vote,
+)
+from node.protocol.model.ids import TxnId, as_forwarded
 from node.protocol.model.reasons import Reason
 from node.service.read.reads import Consistency
+from node.service.write.client_wait import ClientWait
+from node.service.write.command import Command
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.accounts import account, with_web
+from tests.support.in_process.moves import Placed, hand_over
 from tests.support.in_process.names import committed
 from tests.support.in_process.runtime import (
+    MAIN,
+    NAME,
     OPERATOR,
     A,
     B,
     C,
     cluster_with_repository,
+    oid,
+    push_to,
     simulated,
 )
 from tests.support.values.lfs import upload
@@ -30,6 +48,7 @@ WAIT_S = 15.0
 NOTICED_S = 2.5
 """By this time, a node has noticed that its link is down."""
 LARGE = bytes(300_000)
+FORWARDED = as_forwarded(TxnId("20270102-abcdef012345"))
 
 
 def now():
@@ -230,3 +249,98 @@ async def test_a_waiting_write_leaves_its_slot_to_other_repositories(after_s):
         await cluster.settle(NOTICED_S)
         assert cluster[A].service.writes.limiter.load.running == 0
         committed(await push)
+
+
+@simulated
+async def test_refusals_also_become_quick_if_the_voters_answer_only_heartbeats():
+    def only_heartbeats(sender, to, message):
+        if sender == A and not isinstance(message, Ping | Pong):
+            raise NoAnswer("the connection was reset")
+        return LATENCY_S
+
+    async with cluster_with_repository(settle_s=1) as cluster:
+        cluster.network.rule = only_heartbeats
+        waited_s = []
+        for _ in range(3):
+            began_at = now()
+            with pytest.raises(NoMajority):
+                await as_client(cluster.read(A))
+            waited_s.append(round(now() - began_at))
+        assert waited_s == [WAIT_S, 0, 0]
+
+        cluster.network.rule = lambda *_: LATENCY_S
+        await cluster.settle(10)
+        await cluster.read(A)
+        cut_off(cluster, A, 3)
+        await as_client(cluster.read(A))
+
+
+@pytest.mark.parametrize(
+    ("outage_s", "ends"), [(12, OutcomeKind.COMMITTED), (None, OutcomeKind.ABORTED)]
+)
+@simulated
+async def test_a_lookup_reports_no_abort_while_the_push_still_waits(outage_s, ends):
+    async with cluster_with_repository(settle_s=1) as cluster:
+        cut_off(cluster, B, outage_s)
+        commands = [Command(MAIN, oid(0), oid(1))]
+        push = asyncio.create_task(
+            as_client(push_to(cluster[B].service, NAME, commands, txn=FORWARDED))
+        )
+        records = cluster[B].runtime.replication.records
+        await cluster.settle(8)
+        assert (await records.find(FORWARDED)).outcome is OutcomeKind.UNKNOWN
+        assert (await push).kind is ends
+        await cluster.settle(1)
+        assert (await records.find(FORWARDED)).outcome is ends
+
+
+async def replaced_voter(cluster):
+    """Replaces a voter that still has a client. Returns that node, and the tip of ``MAIN``."""
+    leaver = cluster.leaver
+    cluster[leaver].runtime.cluster.locator.pins[NAME.key] += 1
+    await hand_over(cluster)
+    return leaver, await cluster.main(cluster.first)
+
+
+@pytest.mark.parametrize(
+    ("leaves", "ends"), [(False, OutcomeKind.COMMITTED), (True, OutcomeKind.UNKNOWN)]
+)
+@simulated
+async def test_a_push_is_passed_on_again_after_an_outage_unless_it_was_withdrawn(leaves, ends):
+    async with Placed() as cluster:
+        leaver, tip = await replaced_voter(cluster)
+        fired = cut_off_at(cluster, leaver, Delegate, 8)
+        commands = [Command(MAIN, oid(tip), oid(tip + 1))]
+        wait = ClientWait()
+        push = asyncio.create_task(
+            as_client(push_to(cluster[leaver].service, NAME, commands, wait=wait))
+        )
+        await cluster.settle(4)
+        assert fired
+        if leaves:
+            wait.leave()
+        assert (await push).kind is ends
+
+
+@simulated
+async def test_a_forwarded_push_at_a_replaced_voter_outlasts_an_outage_of_the_voters():
+    def loses_requests(sender, to, message):
+        return None if isinstance(message, Claim | Prepare) and now() < back_at else LATENCY_S
+
+    async with Placed() as cluster:
+        leaver, tip = await replaced_voter(cluster)
+        back_at = now() + 4
+        cluster.network.rule = loses_requests
+        commands = [Command(MAIN, oid(tip), oid(tip + 1))]
+        committed(await as_client(push_to(cluster[leaver].service, NAME, commands, txn=FORWARDED)))
+        assert now() > back_at
+
+
+@simulated
+async def test_a_push_ends_if_no_node_can_move_its_pack():
+    async with cluster_with_repository(settle_s=1, stage_stall_timeout_s=20) as cluster:
+        cluster.network.rule = lambda *sent: None if isinstance(sent[2], Download) else LATENCY_S
+        began_at = now()
+        outcome = await as_client(cluster.push(A, 1, content=LARGE))
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert now() - began_at < 60

@@ -214,7 +214,7 @@ async def test_offering_twenty_keys_causes_only_one_quorum_read(
     asked = []
     answers = [True]
 
-    async def ask() -> bool:
+    async def ask(needed=False) -> bool:
         asked.append(asyncio.current_task())
         return answers[0]
 
