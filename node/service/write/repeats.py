@@ -22,6 +22,7 @@ from dataclasses import replace
 
 from node.access.rules import Credential, Ruling
 from node.catalog.repositories import Listing, has_other_end, requested_name
+from node.common.timeouts import timeout_without_progress
 from node.ports.errors import (
     AccessRefused,
     Busy,
@@ -57,6 +58,8 @@ PAUSE_S = 0.1
 PAUSE_MAX_S = 1.0
 """The pause between two searches while an earlier copy may still commit.
 It grows with the time waited."""
+FAULTY_WAIT_S = 2.0
+"""A node whose network is faulty searches only this long, because it may be unable to catch up."""
 NEW_NAME_MS = 600_000
 """For this long after a repository has received its name, an earlier copy may have reached the
 name's previous holder."""
@@ -221,7 +224,11 @@ class Repeats:
         if _is_transient(failure) and not arrival.from_git:
             return None
         try:
-            async with asyncio.timeout(self._config.timing.limit_s):
+            async with timeout_without_progress(
+                FAULTY_WAIT_S,
+                self._config.timing.limit_s,
+                lambda: not self._peers.network_is_faulty,
+            ):
                 reports, register, identical = await self._wait_for_copies(arrival, failure)
                 if identical and _contradicts(identical, failure):
                     if _is_in_effect(arrival, identical, register):
