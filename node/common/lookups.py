@@ -34,7 +34,7 @@ class Lookups:
                 future = Future()
                 future.set_running_or_notify_cancel()
                 if len(self._waiting) >= WAITING_MAX:
-                    future.set_exception(OSError("too many names are being looked up"))
+                    future.set_exception(OSError(f"{WAITING_MAX} other lookups are waiting"))
                     return future
                 self._unfinished[host] = future
                 self._waiting[host] = None

@@ -3,12 +3,14 @@
 import asyncio
 from types import SimpleNamespace
 
+from node.peers.outages import Outages
 from node.peers.peers import Peers
 from node.protocol.messages import Stage, Staged
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.register import Register
 from node.replica.transfer.distribute import Distributor
+from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
 from tests.support.values.git import NAME
 
@@ -21,6 +23,7 @@ class FakePeers(SimpleNamespace):
     def __init__(self, ask, *, suspected=frozenset(), silent=frozenset()) -> None:
         super().__init__(
             network_is_faulty=False,
+            outages=Outages(InProcessCluster().config(A), LoopClock(), (B, C)),
             request=ask,
             suspected=suspected,
             silent=silent,

@@ -33,7 +33,7 @@ class Pair(HttpPeers):
         self.messages: list[int] = []
         self._server = DirectServer(codec(TWO, RINGS), self, transport=None)
 
-    async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int) -> Any:
+    async def _post(self, sealed: Sealed, word: str, answer_bytes_max: int, on_progress) -> Any:
         self.messages.append(len(sealed.messages))
         answer = await self._server.serve(word, sealed.data)
         await asyncio.sleep(WAY_BACK_S)
