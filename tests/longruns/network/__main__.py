@@ -66,8 +66,13 @@ def run_in_namespaces(names):
 def run_cases(names, folder):
     topology.build(folder)
     nodes = Nodes(folder)
+    trials = []
     with trusting(nodes.ca_file):
-        trials = [run_case(name, nodes) for name in names]
+        for name in names:
+            trials.append(run_case(name, nodes))
+            if not trials[-1].has_recovered:
+                say("the cluster has not recovered, so no further case can run")
+                return 1
 
     failed = [name for name, trial in zip(names, trials, strict=True) if trial.problems]
     if failed:
@@ -95,6 +100,7 @@ def run_case(name, nodes):
         say(f"  {fault} fired {packets:,} times")
     for note in trial.notes:
         say(f"  {note}")
+    say(f"  the machine's load is {os.getloadavg()[0]:.1f}")
     for problem in trial.problems[:PROBLEMS_SHOWN]:
         say(f"  WRONG: {problem}")
     if len(trial.problems) > PROBLEMS_SHOWN:

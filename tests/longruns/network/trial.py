@@ -32,6 +32,7 @@ class Trial:
         self.faults = Faults()
         self.problems = []
         self.notes = []
+        self.has_recovered = False
         self.sick = None
         """A request through this node may fail, if the node also fails its probe."""
         self.refusable = []
@@ -62,13 +63,13 @@ class Trial:
             self.faults.repair()
         self.problems += (f"{name} never fired" for name, n in self.faults.fired.items() if not n)
 
-        self.nodes.wait_well()
-        for host in HOSTS:
-            self.send(host, Job("list"))
-        self.send(self.outsiders[0], Job("clone"))
+        try:
+            self._read_after_repair()
+            self.has_recovered = True
+        except AssertionError as error:
+            self.problems.append(f"after the repair: {error}")
         self.problems += self.traffic.untruths()
         self.problems += (str(each) for each in self.traffic.requests if self._is_wrong(each))
-        self.nodes.ask(1, "DELETE", self.path)
 
     def send(self, host, job):
         return self.traffic.send(route(host), job)
@@ -141,6 +142,13 @@ class Trial:
         self.notes.append(f"doctor exited with {ran.code} after {ran.seconds:.0f} s")
         is_named = not findings or any(finding in ran.said for finding in findings)
         self.expect(is_named, f"doctor did not name the fault:\n{ran.said}")
+
+    def _read_after_repair(self):
+        self.nodes.wait_well()
+        for host in HOSTS:
+            self.send(host, Job("list"))
+        self.send(self.outsiders[0], Job("clone"))
+        self.nodes.ask(1, "DELETE", self.path)
 
     def _has_done(self, jobs, before):
         return {each.job for each in self.traffic.requests[before:]} >= set(jobs)
