@@ -9,7 +9,11 @@ A node probes only after a sign of trouble: a request has failed or stalled alth
 answers heartbeats, or heartbeats work in one direction only. It stops once it has sound links to a
 majority. Until then its heartbeats say ``doubtful``, which makes its peers probe their own links.
 It is sick if no probe of several rounds has given it a majority, and a peer's heartbeat says
-``sound``. The rounds overlap, so a probe on a congested link has time to finish.
+``sound``.
+
+Probes must not add to congestion or overload, since either also looks like trouble. So each peer
+gets one probe at a time, and none while its last result is recent. A round that has run late says
+nothing about the network: it does not count, and no probe follows it.
 
 Only peers in this node's region count. The verdict is a hint: safety never depends on it.
 """
@@ -21,6 +25,7 @@ from collections.abc import Mapping
 import structlog
 
 from node.common.tasks import Tasks
+from node.common.timeouts import OVERDUE_S
 from node.peers.heartbeats import STALLED_S
 from node.peers.peers import Peers
 from node.ports.errors import PeerRefused, TransportError
@@ -37,8 +42,8 @@ RECOVERY_ROUNDS = 4
 """A sick node has recovered after this many rounds in a row with a majority."""
 PROBE_TIMEOUT_S = 5.0
 CALL_BACK_TIMEOUT_S = 2.5
-FRESH_S = 3.0
-"""How long the result of a probe counts."""
+FRESH_S = 4.0
+"""How long the result of a probe counts. It is renewed after half of that time."""
 CONFIRMED_S = 6.0
 """How long a peer's word that its links are sound counts."""
 REST_S = 5.0
@@ -65,6 +70,7 @@ class SickNetwork:
         self._rests_until = -math.inf
         self._confirmed_at = -math.inf
         self._pinged_at = -math.inf
+        self._probing: set[NodeId] = set()
         self._one_way_since: dict[NodeId, float] = {}
         self._delivered_at: dict[NodeId, float] = {}
         """When a large payload last went to each peer and back."""
@@ -143,10 +149,15 @@ class SickNetwork:
         """Probes until this node has a majority, or has no peer left to compare itself with."""
         failed_rounds = 0
         sound_rounds = 0
+        is_overloaded = False
         while self._is_in_contact():
-            for peer in self._probed():
-                self._tasks.spawn(self._probe(peer))
+            if not is_overloaded:
+                self._start_probes()
+            due_at = self._clock.now() + ROUND_S
             await asyncio.sleep(ROUND_S)
+            is_overloaded = self._clock.now() > due_at + OVERDUE_S
+            if is_overloaded:
+                continue
 
             self._doubtful = not self._has_majority(self._sound_at, self._refused_at)
             if self._doubtful:
@@ -193,6 +204,20 @@ class SickNetwork:
 
     # ------------------------------------------------------------ probes
 
+    def _start_probes(self) -> None:
+        """Probes just enough peers for a majority, and all of them once that has failed."""
+        probed = self._probed()
+        if not (self._doubtful or self.sick):
+            probed = probed[: math.ceil(len(probed) / 2)]
+        renew_before = self._clock.now() - FRESH_S / 2
+        for peer in probed:
+            answered_at = max(
+                self._delivered_at.get(peer, -math.inf), self._refused_at.get(peer, -math.inf)
+            )
+            if peer not in self._probing and answered_at <= renew_before:
+                self._probing.add(peer)
+                self._tasks.spawn(self._probe(peer))
+
     async def _probe(self, peer: NodeId) -> None:
         probe = LinkProbe(bytes(LARGE_PROBE_BYTES), LARGE_PROBE_BYTES, call_back=True)
         try:
@@ -205,6 +230,8 @@ class SickNetwork:
             self._delivered_at[peer] = self._clock.now()
             if isinstance(report, LinkReport) and report.called_back:
                 self._sound_at[peer] = self._clock.now()
+        finally:
+            self._probing.discard(peer)
 
     async def answer(self, sender: NodeId, probe: LinkProbe) -> LinkReport:
         called_back = probe.call_back and await self._can_connect(sender)
