@@ -2,6 +2,7 @@
 
 import asyncio
 from contextlib import suppress
+from itertools import pairwise
 
 import pytest
 
@@ -189,6 +190,23 @@ async def test_a_congested_link_is_not_faulty():
         cluster.network.rule = congested
         assert await ever_sick(cluster) == set()
         assert probes(cluster, C)
+
+
+@simulated
+async def test_a_peer_gets_no_further_probe_while_one_is_on_its_way():
+    async with cluster_with_repository() as cluster:
+        sent_at = []
+
+        def congested(sender, to, message):
+            if not (isinstance(message, LinkProbe) and message.padding):
+                return LATENCY_S
+            if (sender, to) == (C, A):
+                sent_at.append(cluster[A].clock.now())
+            return 3.0
+
+        cluster.network.rule = congested
+        await ever_sick(cluster)
+        assert min(later - earlier for earlier, later in pairwise(sent_at)) >= 3.0
 
 
 @simulated
