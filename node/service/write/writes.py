@@ -394,7 +394,8 @@ class Writes:
             gc_began = outcome.code is Reason.GC_BEGAN and outcome.kind is OutcomeKind.REJECTED
             revalidate = write.revalidate
             has_time = self._env.clock.now() < began_at + self._env.config.timing.limit_s
-            if outcome.unanswered and has_time:
+            # If only this node's network is faulty, the client is better served by another node.
+            if outcome.unanswered and has_time and not self._cluster.peers.network_is_faulty:
                 resubmission = await self._after_outage(write, outcome, retry)
                 if resubmission is None:
                     break
