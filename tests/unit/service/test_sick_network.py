@@ -6,9 +6,10 @@ from itertools import pairwise
 
 import pytest
 
+from node.peers.outages import Patience
 from node.ports.errors import NodeError, PeerRefused
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.messages import PROBE_BYTES_MAX, LinkProbe, LinkReport
+from node.protocol.messages import PROBE_BYTES_MAX, Delegate, LinkProbe, LinkReport, Prepare
 from node.protocol.model.ids import NodeId
 from node.service.degradation import Cause
 from node.service.sick_network import REST_S, SickNetwork
@@ -119,6 +120,20 @@ async def test_a_push_that_waits_for_its_transfer_is_refused_once_the_node_is_si
         drop_large_packets(cluster, around(cluster, C))
         async with asyncio.timeout(NOTICED_S):
             outcome = await cluster.push(C, 1, content=LARGE)
+        assert outcome.kind is OutcomeKind.ABORTED
+        assert unready(cluster) == {C}
+
+
+@simulated
+async def test_a_push_whose_prepares_are_lost_is_not_resubmitted_once_the_node_is_sick():
+    async with cluster_with_repository() as cluster:
+        drop_large_packets(cluster, around(cluster, C))
+        cluster.network.rule = lambda sender, to, message: (
+            None if sender == C and isinstance(message, Prepare | Delegate) else LATENCY_S
+        )
+        async with asyncio.timeout(NOTICED_S):
+            with Patience():
+                outcome = await cluster.push(C, 1)
         assert outcome.kind is OutcomeKind.ABORTED
         assert unready(cluster) == {C}
 
