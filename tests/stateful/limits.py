@@ -13,6 +13,7 @@ SETTINGS = {
     "client_requests_per_s": 0,
     "hook_targets": (HOOK_ORIGIN,),
     "join_packs": 48,
+    "outage_wait_s": 4,  # simulated clients give up after 10 s
 }
 
 STATUS_BYTES = 16 * 1024

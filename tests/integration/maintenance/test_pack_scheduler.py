@@ -130,7 +130,8 @@ async def test_another_node_repacks_if_the_first_node_stalls(tmp_path: Path) -> 
 
 
 async def test_no_node_starts_a_second_repack_while_the_first_is_being_copied(tmp_path) -> None:
-    async with InProcessCluster(disks=tmp_path, join_quiet_packs=2, join_quiet_s=0.5) as cluster:
+    settings = SOON | {"join_quiet_packs": 2, "join_quiet_s": 0.5}
+    async with InProcessCluster(disks=tmp_path, **settings) as cluster:
         await cluster.create()
         await pushes(cluster, (A, A, A))
         deliver = cluster.network.rule

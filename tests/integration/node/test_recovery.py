@@ -82,12 +82,12 @@ async def test_catch_up_skips_the_old_packs_of_a_recreated_repository() -> None:
         await cluster.settle(3)
         await cluster[C].crash()
         await cluster.settle(3)
-        await cluster.push(A, 2, 1, content=b"L" * 200_000)
+        await cluster.push(A, 2, 1, content=b"L" * 600_000)
         await cluster.push(B, 3, 2, content=b"small")
         await cluster.settle(3)
         assert (await cluster.delete(B)).kind is COMMITTED
         await cluster.create(A)
-        await cluster.push(A, 9, content=b"M" * 200_000)
+        await cluster.push(A, 9, content=b"M" * 600_000)
         await cluster.settle(3)
         await cluster[C].start()
         await cluster.settle(10)
@@ -102,7 +102,7 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
     async with cluster_with_repository(settle_s=3) as cluster:
         await cluster[C].crash()
         await cluster.settle(3)
-        await cluster.push(A, 2, content=b"L" * 200_000)
+        await cluster.push(A, 2, content=b"L" * 600_000)
         await cluster.settle(3)
         await cluster.delete(B)
         await cluster.settle(3)
@@ -133,7 +133,7 @@ async def test_a_node_can_restart_if_it_crashed_while_catching_up_on_a_deletion(
 async def test_catch_up_continues_when_peers_fail_to_serve_a_pack() -> None:
     async with cluster_with_repository(settle_s=2) as cluster:
         await cluster[C].crash()
-        await cluster.push(A, 1, content=b"L" * 200_000)
+        await cluster.push(A, 1, content=b"L" * 600_000)
         cluster.network.rule = lambda sender, to, message: (
             None if isinstance(message, History | HistoryPage) else 0.001
         )
@@ -369,7 +369,7 @@ async def test_waiting_requests_are_answered_at_once_when_a_replica_is_set_aside
         replica = await cluster[B].replica()
         runtime = cluster[B].runtime
         assert runtime is not None
-        pack, _ = pack_of(b"L" * 200_000)
+        pack, _ = pack_of(b"L" * 600_000)
         change = moved(replica.register, {"refs/heads/main": oid(1)}, packs=[pack])
         voters = replica.register.voters
         ballot = Ballot(99, A, 1)

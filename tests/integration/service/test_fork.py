@@ -68,7 +68,7 @@ async def test_forks_created_during_pushes_and_repacks_are_self_contained(tmp_pa
 @simulated
 async def test_a_fork_copies_refs_and_files_but_not_locks() -> None:
     async with one_repository() as cluster:
-        await cluster.push(A, 1, content=b"x" * 100_000)
+        await cluster.push(A, 1, content=b"x" * 600_000)
         await upload(cluster, A, b"logo")
         await cluster[A].service.locks.lock(NAME, "logo.psd", by=Credential())
         await cluster[C].crash()

@@ -10,7 +10,7 @@ from tests.support.in_process.insides import rows
 from tests.support.in_process.runtime import NAME, A, InProcessCluster
 from tests.support.waiting import until
 
-LARGE = b"x" * 100_000
+LARGE = b"x" * 600_000
 
 
 def node_ids(count):

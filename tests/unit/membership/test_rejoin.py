@@ -694,7 +694,7 @@ async def test_a_rejoin_completes_despite_missing_objects_if_the_operator_accept
     None
 ):
     async with cluster_with_repository() as cluster:
-        assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
+        assert (await cluster.push(A, 1, content=b"L" * 600_000)).kind is COMMITTED
         await cluster.settle(5)
         await cluster[C].crash()
         await cluster[B].crash()
@@ -719,7 +719,7 @@ async def test_a_node_that_lost_only_its_journal_reuses_the_data_on_its_disk() -
         await cluster.delete(A)
         await cluster.create()
         assert (await cluster.push(A, 1, content=b"first")).kind is COMMITTED
-        assert (await cluster.push(A, 2, 1, content=b"L" * 200_000)).kind is COMMITTED
+        assert (await cluster.push(A, 2, 1, content=b"L" * 600_000)).kind is COMMITTED
         await cluster.settle(5)
         box = cluster[B]
         before = dict(box.store.repositories[str(NAME)].packs)

@@ -48,6 +48,8 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             "Catalog._subscribers",
             "Combiner._run",  # a generic part that calls its owner
             *["ConcurrencyLimiter._advances"] * 2,  # the same, for reads and for writes
+            "Heartbeats._links",
+            "Heartbeats._on_stall",
             "Heartbeats._since",
             "HookEdges.keys",  # calls an adapter
             # Stays within one layer, shared by webhooks and maintenance.

@@ -131,7 +131,7 @@ async def test_catch_up_asks_another_peer_if_the_first_sends_a_corrupt_pack() ->
 async def test_catch_up_stops_at_the_first_change_with_unavailable_packs() -> None:
     async with InProcessCluster() as cluster:
         await leave_behind(cluster, 3)
-        lost = b"L" * 100_000
+        lost = b"L" * 600_000
         await cluster.push(A, 4, 3, content=lost)
         await cluster.push(A, 5, 4, content=b"after it")
         await cluster.settle(2)

@@ -44,7 +44,7 @@ async def gapped(cluster: InProcessCluster) -> None:
     await cluster.create()
     await cluster.settle(3)
     cluster[B].store.failures["apply"] = DiskFull("disk full")
-    assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
+    assert (await cluster.push(A, 1, content=b"L" * 600_000)).kind is COMMITTED
     await cluster.settle(2)
     assert (await cluster[B].replica()).register.position.version == 2
     await cluster[B].crash()
@@ -114,7 +114,7 @@ async def stage_lost(cluster: InProcessCluster) -> None:
         await apply(changes, after, packs)
 
     store.apply = struck  # type: ignore[method-assign]
-    assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
+    assert (await cluster.push(A, 1, content=b"L" * 600_000)).kind is COMMITTED
 
 
 @simulated
@@ -232,7 +232,7 @@ async def test_a_deletion_is_not_reapplied_over_later_changes_after_a_full_disk(
         box.store.failures["sync"] = DiskFull("disk full")
         assert (await cluster.delete(A)).kind is COMMITTED
         assert (await cluster.create(A)).kind is COMMITTED
-        assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
+        assert (await cluster.push(A, 1, content=b"L" * 600_000)).kind is COMMITTED
         await cluster.settle(5.5)
         assert not box.store.staged, "the stage has let go of it"
         fetched = cluster.network.sent[B, "Download"]
@@ -250,7 +250,7 @@ async def test_a_missing_pack_is_fetched_before_it_is_rewritten() -> None:
     async with cluster_with_repository(settle_s=3, **FAST) as cluster:
         box = cluster[B]
         box.store.failures["sync"] = DiskFull("disk full")
-        assert (await cluster.push(A, 1, content=b"L" * 200_000)).kind is COMMITTED
+        assert (await cluster.push(A, 1, content=b"L" * 600_000)).kind is COMMITTED
         await cluster.settle(2)
         await (await box.replica()).sync(0.1)
         box.store.repositories[str(NAME)].packs.clear()

@@ -62,7 +62,7 @@ async def test_a_push_through_any_node_reaches_all_disks() -> None:
 @pytest.mark.parametrize(("refs", "committed"), [(2_500, False), (10_000, True)])
 @simulated
 async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
-    async with one_repository() as cluster:
+    async with one_repository(outage_wait_s=0) as cluster:
         cluster.network.rule = lambda sender, to, message: (
             3.0 if isinstance(message, Vote) else 0.003
         )
@@ -190,7 +190,7 @@ async def test_a_push_commits_without_delay_when_one_peer_is_down() -> None:
 
 @simulated
 async def test_a_push_without_a_majority_fails_promptly_and_lists_the_unreachable_nodes() -> None:
-    async with one_repository() as cluster:
+    async with one_repository(outage_wait_s=0) as cluster:
         cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
         began = asyncio.get_running_loop().time()
         outcome = await cluster.push(A, 1, content=b"x")
@@ -220,7 +220,7 @@ FAILING = ("PromiseOp", "AcceptOp", "CommitOp")
 async def test_a_client_is_answered_in_time_if_any_local_write_fails(
     op: str, error: Exception
 ) -> None:
-    async with InProcessCluster() as cluster:
+    async with InProcessCluster(outage_wait_s=0) as cluster:
         await cluster.create(B)
         await cluster.push(B, 1, content=b"first")
         await cluster.settle(1)
