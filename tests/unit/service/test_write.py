@@ -64,7 +64,7 @@ async def test_a_push_through_any_node_reaches_all_disks() -> None:
 async def test_a_push_of_many_refs_waits_longer_for_its_votes(refs: int, committed: bool) -> None:
     async with one_repository(outage_wait_s=0) as cluster:
         cluster.network.rule = lambda sender, to, message: (
-            3.0 if isinstance(message, Vote) else 0.003
+            15.0 if isinstance(message, Vote) else 0.003
         )
         commands = [
             Command(ref=f"refs/tags/v{number}", old=oid(0), new=oid(1)) for number in range(refs)
