@@ -176,7 +176,8 @@ def black_hole(trial):
     trial.sick = trial.voters[2]
     trial.faults.lose_large_packets(trial.sick, 1300)
     _work_beside_sick_node(trial)
-    trial.check_doctor("black hole", "large packets are probably lost")
+    # Once every connection is stuck behind a large packet, the node looks like a frozen one.
+    trial.check_doctor("black hole", "probably lost", "it is frozen, or large packets are lost")
 
 
 def _work_on_thin_links(trial, mbit_per_s, jobs):
