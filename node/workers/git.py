@@ -18,8 +18,9 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
 from tempfile import TemporaryFile
-from typing import IO, Any
+from typing import IO, Any, TypeVar
 
+from node.common.commit_graph import is_sound
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.charsets import decode, text_of, visible
 from node.workers.identities import identity_in
@@ -40,6 +41,7 @@ _UNPARSED_AUTHORS = ("", "%aN", "(unknown)")
 FOLDER = "040000"
 SUBMODULE = "160000"
 LINK = "120000"
+T = TypeVar("T")
 Match = tuple[bytes, bytes, bytes]
 """The path, number and text of a line that ``git grep`` found."""
 _MATCH = re.compile(OID_PATTERN.encode() + rb":([^\0]*)\0(\d+)\0([^\n]*)\n")
@@ -126,6 +128,7 @@ class Git:
         self.advice = "git log"
         self.exit_code = 0
         """The exit code of the last command."""
+        self.reads_graph = False
         self._folder = folder
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
         self._ends_at = time.monotonic() + GIT_S
@@ -148,6 +151,17 @@ class Git:
         twin = copy(self)
         twin._environment = self._environment | variables
         return twin
+
+    def with_graph(self, show: Callable[[], T]) -> T:
+        """Runs a function that only reads, with the commit-graph if that is sound. No write or
+        decision may depend on its result (K5). If git fails, it runs again without the graph."""
+        self.reads_graph = is_sound(Path(self._folder))
+        if self.reads_graph:
+            try:
+                return show()
+            except Unreadable:
+                self.reads_graph = False
+        return show()
 
     def advise(self, *words: str) -> None:
         self.advice = shlex.join(("git", *words))
@@ -215,7 +229,7 @@ class Git:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=errors,
-            env=self._environment,
+            env=_allowing_graph(self._environment) if self.reads_graph else self._environment,
             bufsize=0,
         )
 
@@ -313,6 +327,15 @@ class Git:
         if not complete and len(output) < bytes_max:
             raise TooMuch
         return output
+
+
+def _allowing_graph(environment: dict[str, str]) -> dict[str, str]:
+    number = int(environment.get("GIT_CONFIG_COUNT", "0"))
+    return environment | {
+        "GIT_CONFIG_COUNT": str(number + 1),
+        f"GIT_CONFIG_KEY_{number}": "core.commitGraph",
+        f"GIT_CONFIG_VALUE_{number}": "true",
+    }
 
 
 def literal_pattern(text: str) -> str:

@@ -3,13 +3,14 @@
 import re
 import shlex
 
-from node.workers.charsets import decode, text_of, visible
+from node.workers.charsets import decode, visible
+from node.workers.comparison import Comparison
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
+from node.workers.html.containing import refs_containing
 from node.workers.html.file_history import History, history_of
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
-from node.workers.html.refs import link_names
 from node.workers.identities import identity_in
 
 SHOWN = 50
@@ -17,10 +18,8 @@ MESSAGE_BYTES_MAX = 64 * 1024
 LONG_SUBJECT = 200
 """A subject of this length may have been truncated: git cuts at 400 columns, and a character can be
 two columns wide."""
-CONTAINS_S = 0.05
-"""How long git may search for the branches that contain a commit.
-The target for the whole page is 0.15 s."""
-CONTAINS_MAX = 5
+CONTAINS_S = 0.1
+"""How long git may search for the branches and tags that contain a commit."""
 
 TAG_BYTES_MAX = 1024**2
 NESTED_MAX = 4
@@ -87,14 +86,10 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     parent = commit.parents[0] if commit.parents else empty_tree
     diff = diffs.between(git, job, parent, commit.oid)
 
-    options = ("--format=%(refname)", "--sort=creatordate", f"--contains={commit.oid}")
-    words = ("for-each-ref", *options, "refs/heads", "refs/tags")
     try:
-        refs, complete = git.limited_output(*words, for_s=CONTAINS_S)
-    except TooMuch:  # one of the refs has a date that git cannot sort
-        refs = b""
-        complete = False
-    having = _having(text_of(refs).split("\n")[:-1] if complete else [], git)
+        having = refs_containing(git, commit.oid, CONTAINS_S)
+    except TooMuch:
+        having = None
 
     html = render(
         "commit.html",
@@ -106,32 +101,23 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
         having=having,
         new=commit.oid,
     )
-    return PageResult(
-        visible(commit.subject[:100]), html, commit=commit.oid, hurried=diff.hurried or not complete
-    )
-
-
-def _having(refs: list[str], git: Git) -> list[str]:
-    """Picks from ``refs`` the oldest tag (the first release), and the default branch or, failing
-    that, a few other branches."""
-    head = text_of(git.output("symbolic-ref", "HEAD")).strip() if refs else ""
-    branches = [ref for ref in refs if ref.startswith("refs/heads/")]
-    branches.sort(key=lambda ref: ref != head)
-    branches_max = 1 if head in refs else CONTAINS_MAX
-    tags = [ref for ref in refs if ref.startswith("refs/tags/")]
-    names = link_names(git, branches[:branches_max] + tags[:1])
-    return list(names.values())
+    hurried = diff.hurried or having is None
+    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=hurried)
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
     base = git.commit_id(job.base_oid, job.base)
     topic = git.commit_id(job.oid, job.rev)
-    counts = git.output("rev-list", "--left-right", "--count", f"{base}...{topic}")
-    behind, ahead = map(int, counts.split())
-    fork = git.output("merge-base", base, topic, may_find_nothing=True).decode().strip()
-    commits = git.commits(f"-n{SHOWN}", topic, f"^{base}")
-    diff = diffs.between(git, job, fork, topic) if fork and ahead else None
+    compared = Comparison.of(git, base, topic)
+    commits = git.commits(f"-n{SHOWN}", *compared.only_in_head) if compared.ahead else []
+    has_diff = bool(compared.fork and compared.ahead)
+    try:
+        diff = diffs.between(git, job, compared.fork, topic) if has_diff else None
+    except TooMuch:  # the commits are still worth showing
+        if job.file:
+            raise
+        diff = None
 
     merge_commands = (
         ("git", "switch", job.base.removeprefix("refs/heads/")),
@@ -142,9 +128,10 @@ def compare(git: Git, job: PageJob) -> PageResult:
     html = render(
         "compare.html",
         job,
-        ahead=ahead,
-        behind=behind,
-        related=bool(fork),
+        ahead=compared.ahead,
+        behind=compared.behind,
+        related=bool(compared.fork),
+        command=git.advice,
         commits=commits,
         diff=diff,
         new=topic,
@@ -154,7 +141,7 @@ def compare(git: Git, job: PageJob) -> PageResult:
         visible(f"{job.rev} compared with {job.base}"),
         html,
         commit=topic,
-        hurried=bool(diff and diff.hurried),
+        hurried=diff.hurried if diff else has_diff,
     )
 
 

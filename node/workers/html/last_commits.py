@@ -5,6 +5,9 @@ The walk follows each entry to the first parent commit in which the entry is ide
 parent exists, the current commit changed the entry. So the walk enters a merged branch only if that
 branch changed an entry. Each worker caches its progress, so the next request resumes a walk that
 ran out of time. After a push, the walk reads only the new commits.
+
+Git passes over commits a hundred times as fast, if it has a commit-graph. So a long walk asks git
+for the next commit that changed the folder, and in the end for each of the last few entries.
 """
 
 import heapq
@@ -12,16 +15,24 @@ import re
 import time
 from collections.abc import Collection
 from functools import lru_cache
+from itertools import pairwise
 
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.charsets import text_of
-from node.workers.git import Commit, Git, ObjectReader, Unreadable
+from node.workers.git import WORD_LENGTH_MAX, Commit, Git, ObjectReader, Unreadable, is_plain
 from node.workers.html.job import PageJob
 
 WALK_S = 3.5
 RESERVE_S = 0.6
 """The history walk stops this long before the page's deadline, to leave time for other work."""
+SKIP_AFTER = 100
+"""After reading this many commits, the walk skips those that left the folder unchanged."""
+SKIPS_MAX = 1024
+"""The maximum number of the folder's commits that one git process lists."""
+SINGLY_AFTER = 1000
+SINGLY_MAX = 48
+"""After ``SINGLY_AFTER`` commits, git searches for each entry if at most this many remain."""
 
 _ENTRIES = {
     each: re.compile(rb"[^\0]+\0.{%d}" % each.oid_bytes, re.DOTALL) for each in ObjectFormat
@@ -42,14 +53,14 @@ def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> 
     Omits the remaining entries if time runs out."""
     ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
     with git.reader() as reader:
-        walk = _Walk(reader, job, start)
+        walk = _Walk(git, reader, job, start, ends_at)
         entries = {}
         for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree):
             name = _name(entry)
             if name in names:
                 entries[entry] = name
         entries[_FOLDER] = ""
-        oids = walk.run(list(entries), ends_at)
+        oids = walk.run(list(entries))
 
     if not job.path:  # the root folder always shows the tip commit, even an empty commit
         oids[_FOLDER] = start
@@ -63,9 +74,19 @@ class _Walk:
     """Walks the history newest first, so that searches along different branches meet again at their
     common ancestor."""
 
-    def __init__(self, reader: ObjectReader, job: PageJob, start: str) -> None:
+    def __init__(
+        self, git: Git, reader: ObjectReader, job: PageJob, start: str, ends_at: float
+    ) -> None:
+        self._git = git
         self._reader = reader
         self._start = start
+        self._ends_at = ends_at
+        self._folder = job.path
+        self._steps = 0
+        self._next_changes: dict[str, str] = {}
+        """Maps a commit to the next one among its first parents that changed the folder."""
+        self._skips = 8
+        self._searched = {_FOLDER}
         self._path = f"{job.path}/".lstrip("/")
         self._key = job.folder, job.copy, job.path
         self._queue: list[tuple[int, str]] = []
@@ -73,12 +94,17 @@ class _Walk:
         self._load = lru_cache(16)(self._read)
         _, _, self.tree = self._load(start)
 
-    def run(self, entries: list[bytes], ends_at: float) -> dict[bytes, str]:
+    def run(self, entries: list[bytes]) -> dict[bytes, str]:
         found: dict[bytes, str] = {}
         self._move(entries, self._start)
-        while self._queue and time.monotonic() < ends_at:
+        while self._queue and time.monotonic() < self._ends_at:
+            self._steps += 1
+            singly = self._searches_singly(len(entries) - len(found))
             _, oid = heapq.heappop(self._queue)
             candidates = self._pending.pop(oid)
+            if singly:
+                found |= self._search_singly(oid, candidates)
+                candidates = [entry for entry in candidates if entry not in found]
             changed = self._changed_by(oid, candidates)
             found |= dict.fromkeys(changed, oid)
 
@@ -102,9 +128,44 @@ class _Walk:
             _, _, older = self._load(parent)
             changed = set() if older == tree else _absent_from(older, entries, ObjectFormat.of(oid))
             unchanged = [entry for entry in entries if entry not in changed] if changed else entries
-            self._move(unchanged, parent)
+            self._move(unchanged, self._skipping_to(oid, parent) if unchanged else parent)
             entries = list(changed)
         return entries
+
+    def _skipping_to(self, child: str, parent: str) -> str:
+        """Returns the next commit that the walk must read after ``child``, beginning at ``parent``.
+        All entries follow the first parent for as long as the folder is the same there."""
+        if self._steps <= SKIP_AFTER or not self._folder:
+            return parent
+        _, (first, *_), _ = self._load(child)
+        if parent != first:
+            return parent
+        if child not in self._next_changes:
+            changes = self._listed("--first-parent", f"-n{self._skips}", parent, "--", self._folder)
+            self._next_changes |= pairwise([child, *changes])
+            self._skips = min(2 * self._skips, SKIPS_MAX)
+        return self._next_changes.pop(child, parent)
+
+    def _searches_singly(self, left: int) -> bool:
+        return self._git.reads_graph and self._steps > SINGLY_AFTER and left <= SINGLY_MAX
+
+    def _search_singly(self, oid: str, entries: list[bytes]) -> dict[bytes, str]:
+        """Omits the entries that git does not find, such as an empty folder."""
+        found = {}
+        for entry in set(entries) - self._searched:
+            self._searched.add(entry)
+            path = self._path + _name(entry)
+            if is_plain(path) and (last := self._listed("-n1", oid, "--", path)):
+                found[entry] = last[0]
+        return found
+
+    def _listed(self, *words: str) -> list[str]:
+        """Returns the commits that git has listed until the walk's time runs out."""
+        for_s = self._ends_at - time.monotonic()
+        if for_s <= 0 or len(words[-1]) > WORD_LENGTH_MAX:
+            return []
+        output, _ = self._git.limited_output("rev-list", *words, for_s=for_s)
+        return output.decode().split("\n")[:-1]
 
     def _move(self, entries: list[bytes], oid: str) -> None:
         if oid in self._pending:

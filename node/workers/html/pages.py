@@ -2,6 +2,7 @@
 For a download, it only finds the object's ID, and the node then streams the object."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from node.protocol.model.lfs import file_named_by
 from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
@@ -16,7 +17,8 @@ def run(git: Git, job: PageJob) -> PageResult:
     """Renders the page.
     A 404 is not cached, because the missing item may be pushed a moment later."""
     try:
-        result = PAGES[job.kind](git, job)
+        show = partial(PAGES[job.kind], git, job)
+        result = git.with_graph(show) if job.kind in _WALKS else show()
         if len(result.html) > RESULT_BYTES_MAX:
             raise TooMuch
     except Absent as absent:
@@ -73,3 +75,5 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "patch": patch,
     "archive": archive,
 }
+_WALKS = ("files", "log", "commit", "compare", "blame")
+"""The pages that walk the history."""

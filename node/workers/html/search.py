@@ -14,6 +14,8 @@ from node.workers.html.markup.formats import is_rendered
 from node.workers.links import fits
 
 NAMES_MAX = 50
+NAMES_BYTES_MAX = 64 * 1024**2
+"""The limit on all paths together, which suffices for about a million files."""
 LINES_MAX = 200
 FILE_LINES_MAX = 10
 GREP_S = 0.8
@@ -30,10 +32,10 @@ def show(git: Git, job: PageJob) -> PageResult:
     commit, entry = git.locate(job)
     where = ("--", entry.path) if entry.path else ()
     top = commit or git.commit_id(job.oid, job.rev)
-    names = _names(
-        text_of(git.output("ls-tree", "-r", "-z", "--name-only", top, *where)).split("\0")[:-1],
-        job.query,
+    listing = git.output(
+        "ls-tree", "-r", "-z", "--name-only", top, *where, bytes_max=NAMES_BYTES_MAX
     )
+    names = _names(text_of(listing).split("\0")[:-1], job.query)
     matches = list[Match]()
     complete = True
     if job.query and not job.names_only:
@@ -68,14 +70,12 @@ def _names(paths: list[str], query: str) -> list[str]:
     """Returns the paths that contain every query word.
     File names with the last word come first; ties sort by path length."""
     words = query.lower().split()
-    found = [path for path in paths if all(word in path.lower() for word in words)]
-    return (
-        sorted(
-            found, key=lambda path: (words[-1] not in path.lower().rpartition("/")[2], len(path))
-        )
-        if words
-        else found
-    )
+    if not words:
+        return paths
+    for word in words:
+        paths = [path for path in paths if word in path.lower()]
+    last = words[-1]
+    return sorted(paths, key=lambda path: (last not in path.lower().rpartition("/")[2], len(path)))
 
 
 def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:

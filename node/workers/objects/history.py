@@ -1,14 +1,22 @@
 """Serves the REST requests that list, show and compare commits."""
 
+import re
+from collections.abc import Sequence
+from itertools import islice
+
 from node.common.bounded_dict import BoundedDict
+from node.workers.charsets import text_of
+from node.workers.comparison import Comparison
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import Absent, Entry, Git, is_plain
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
-from node.workers.objects.lookup import merge_base, parse, valid
+from node.workers.objects.lookup import parse, valid
 from node.workers.objects.shapes import Json, escaped, result_of
 
 FILES_MAX = 300
+PATHS_LENGTH_MAX = 256 * 1024
+"""The limit on the paths that are passed to git as arguments."""
 PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S = 0.05
 """The time limit for counting commits."""
@@ -16,6 +24,8 @@ ONLY_COUNT_S = 3.0
 """The time limit with ``per_page=1``, which clients request to learn the total."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
+_CHANGE = re.compile(r"(?:R\d+\0([^\0]*)|[A-Z])\0([^\0]*)\0")
+"""Matches one file in the output of ``--name-status -z``. A renamed file has two paths."""
 
 _counts = BoundedDict[tuple[object, ...], int | None](256)
 
@@ -82,7 +92,8 @@ def commit(git: Git, call: Call) -> CallResult:
 def compare(git: Git, call: Call) -> CallResult:
     base = git.commit_id(call.base_oid, call.base)
     head = git.commit_id(call.oid, call.rev)
-    fork = merge_base(git, base, head)
+    compared = Comparison.of(git, base, head)
+    fork = compared.fork
     if not fork:
         raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
     if call.media == "diff":
@@ -90,9 +101,7 @@ def compare(git: Git, call: Call) -> CallResult:
     if call.media == "patch":
         return _patches(git, base, head)
 
-    behind = int(git.output("rev-list", "--count", base, f"^{head}"))
-    ahead = git.output("rev-list", "--reverse", "--date-order", head, f"^{base}").decode().split()
-    page = ahead[_page_of(call)] if call.page else ahead[-call.per_page :]
+    page = _page_ahead(git, call, compared)
     base_commit, fork_commit, *commits = (
         shapes.commit(call, each) for each in parse(git, [base, fork, *page])
     )
@@ -106,14 +115,36 @@ def compare(git: Git, call: Call) -> CallResult:
         "permalink_url": f"{call.web_url}/compare/{base}...{head}",
         "base_commit": base_commit,
         "merge_base_commit": fork_commit,
-        "status": _comparison_status(len(ahead), behind),
-        "ahead_by": len(ahead),
-        "behind_by": behind,
-        "total_commits": len(ahead),
+        "status": _comparison_status(compared.ahead, compared.behind),
+        "ahead_by": compared.ahead,
+        "behind_by": compared.behind,
+        "total_commits": compared.ahead,
         "commits": commits,
-        "files": _diff(git, call, fork, head, slice(FILES_MAX))[1] if call.page <= 1 else [],
+        "files": _first_files(git, call, fork, head) if call.page <= 1 and compared.ahead else [],
     }
-    return result_of(shown, total=len(ahead))
+    return result_of(shown, total=compared.ahead)
+
+
+def _page_ahead(git: Git, call: Call, compared: Comparison) -> list[str]:
+    """Returns one page of the commits that the base lacks, oldest first."""
+    ahead = range(compared.ahead)
+    page = ahead[_page_of(call)] if call.page else ahead[-call.per_page :]
+    if not page:
+        return []
+    limits = (f"--skip={compared.ahead - page.stop}", f"-n{len(page)}")
+    listing = git.output("rev-list", "--reverse", "--date-order", *limits, *compared.only_in_head)
+    return listing.decode().split()
+
+
+def _first_files(git: Git, call: Call, old: str, new: str) -> list[Json]:
+    """Returns the first changed files as JSON. Git does not count the lines of the others."""
+    listing, _ = git.limited_output(*_DIFF, old, new, "-z", "--name-status")
+    changes = list(islice(_CHANGE.finditer(text_of(listing)), FILES_MAX + 1))
+    paths = [path for change in changes[:FILES_MAX] for path in change.groups() if path]
+    usable = all(map(is_plain, paths)) and sum(map(len, paths)) <= PATHS_LENGTH_MAX
+    if len(changes) <= FILES_MAX or not usable:
+        paths = []
+    return _diff(git, call, old, new, slice(FILES_MAX), paths)[1]
 
 
 def _page_of(call: Call) -> slice:
@@ -133,13 +164,14 @@ def _patches(git: Git, known: str, tip: str) -> CallResult:
 
 
 def _diff(
-    git: Git, call: Call, old: str, new: str, page: slice
+    git: Git, call: Call, old: str, new: str, page: slice, paths: Sequence[str] = ()
 ) -> tuple[list[ChangedFile], list[Json]]:
-    """Returns all changed files, and one page of them as JSON. Files beyond the size limit have no
-    patch."""
-    files = ChangedFile.parse(git.output(*_DIFF, old, new, "-z", "--raw", "--numstat"))
+    """Returns the changed files among ``paths``, or all of them, and one page of them as JSON.
+    Files beyond the size limit have no patch."""
+    words = (*_DIFF, old, new)
+    files = ChangedFile.parse(git.output(*words, "-z", "--raw", "--numstat", "--", *paths))
     output, complete = git.limited_output(
-        *_DIFF, old, new, "-p", "--full-index", bytes_max=PATCHES_BYTES_MAX
+        *words, "-p", "--full-index", "--", *paths, bytes_max=PATCHES_BYTES_MAX
     )
     if not complete:
         # The last patch is cut off, so it is dropped.

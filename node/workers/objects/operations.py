@@ -1,6 +1,7 @@
 """Runs one ``Call`` in a worker."""
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from node.workers.git import Absent, Git, TooMuch
 from node.workers.jobs import RESULT_BYTES_MAX
@@ -23,6 +24,8 @@ _READS = (
     reads.tags,
 )
 _HISTORY = (history.navigate, history.log, history.summary, history.commit, history.compare)
+_WALKS = (history.log, history.compare)
+"""The operations that may read the commit-graph. A write can depend on ``navigate``."""
 _COMMITS = (
     writes.put_file,
     writes.delete_file,
@@ -45,8 +48,10 @@ OPERATIONS: Mapping[str, Callable[[Git, Call], CallResult]] = {
 
 def run(git: Git, call: Call) -> CallResult:
     """Runs the call. Only successful reads may be cached."""
+    operation = OPERATIONS[call.operation]
+    answer = partial(operation, git, call)
     try:
-        result = OPERATIONS[call.operation](git, call)
+        result = git.with_graph(answer) if operation in _WALKS else answer()
     except Absent as absent:
         return CallResult(
             problem="content-absent",
