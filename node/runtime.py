@@ -858,6 +858,7 @@ def _client_service(
             writes=writes.limiter,
             disk=disk,
             degradation=health.degradation,
+            levels=storage.journal.levels,
         ),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),

@@ -6,6 +6,9 @@ replaced never gets the body, and the next voter can be tried. Once a body has b
 outcome is unknown unless the voter answers. If only the connection was lost, and the voter has
 certainly not acted, the same voter is first tried again on a new connection.
 
+A push from git is the exception, because git may send it twice itself, and the voters expect that
+(D2 to D5). If its voter is lost before the response begins, it goes to one more voter.
+
 A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines
 the offer before reading or doing anything. If no voter accepts, the request goes to the first voter
 that declined, unless this node has a copy itself. That voter can still serve a local read, or
@@ -16,7 +19,7 @@ sends it.
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any
@@ -88,6 +91,8 @@ class Outgoing:
     buffered: bool = False
     """Whether ``body`` can be resent to the next voter after a voter reports that it did not
     process the request."""
+    repeatable: Callable[[], bool] = lambda: False
+    """Whether ``body`` can be sent to the next voter although a voter may have acted on it."""
     node: NodeId | None = None
     """If set, the only node to try."""
     stand_ins: Sequence[NodeId] = ()
@@ -123,24 +128,43 @@ class Upstream:
             VoterLost: the voter may have acted on the request. Also raised while the response is
                 read.
         """
-        failures: list[str] = []
-        async with aclosing(self._with_retries(request)) as attempts:
-            async for attempt in attempts:
-                node = attempt.node
-                session = self._connections(fresh=attempt.acts_at_once)
-                tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
+        async with AsyncExitStack() as stack:
+            attempts = await stack.enter_async_context(aclosing(self._with_retries(request)))
+            try:
+                response = await stack.enter_async_context(self._first_to_accept(attempts))
+            except VoterLost as lost:
+                if not request.repeatable():
+                    raise
                 try:
-                    async with attempt.watched(), await attempt.send(session, tls) as response:
-                        if not attempt.refused(response):
-                            attempt.accept()
-                            yield response
-                            return
-                        failures.append(f"{node} refused it")
-                except _ERRORS as error:
-                    if attempt.accepted or attempt.may_have_acted(error):
-                        raise VoterLost(node, attempt.txn) from error
-                    attempt.on_failure(error)
-                    failures.append(f"{node} did not answer")
+                    response = await stack.enter_async_context(self._first_to_accept(attempts))
+                except ReadUnavailable:
+                    raise lost from None
+                # An error status says nothing about the first copy.
+                if response.status != HTTPStatus.OK:
+                    raise
+            yield response
+
+    @asynccontextmanager
+    async def _first_to_accept(
+        self, attempts: AsyncIterator["_Attempt"]
+    ) -> AsyncIterator[aiohttp.ClientResponse]:
+        failures: list[str] = []
+        async for attempt in attempts:
+            node = attempt.node
+            session = self._connections(fresh=attempt.acts_at_once)
+            tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
+            try:
+                async with attempt.watched(), await attempt.send(session, tls) as response:
+                    if not attempt.refused(response):
+                        attempt.accept()
+                        yield response
+                        return
+                    failures.append(f"{node} refused it")
+            except _ERRORS as error:
+                if attempt.accepted or attempt.may_have_acted(error):
+                    raise VoterLost(node, attempt.txn) from error
+                attempt.on_failure(error)
+                failures.append(f"{node} did not answer")
         said = ", ".join(dict.fromkeys(failures))
         raise ReadUnavailable(
             f"no node that stores this repository accepted the request ({said}); try again"
