@@ -121,7 +121,7 @@ test-pods: setup clients .venv/kubernetes/bin/kubelet ## kubernetes.md on real p
 bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)
 
-bench-github_api: gitea
+bench-github_api bench-large: gitea
 bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
 	PATH="$$PATH:$(CURDIR)/.venv/gitea/bin" $(PY) -m bench.$* $(ARGS)
 

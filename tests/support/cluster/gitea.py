@@ -41,10 +41,11 @@ class Gitea:
     ssh_port: int
     token: str
     """The token of the account ``bench``."""
+    folder: Path
 
 
 @contextmanager
-def gitea(program: str, more: str = "") -> Iterator[Gitea]:
+def gitea(program: str, more: str = "", *, admin: bool = False) -> Iterator[Gitea]:
     """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings.
     All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
@@ -65,7 +66,7 @@ def gitea(program: str, more: str = "") -> Iterator[Gitea]:
         subprocess.check_output([*command, "migrate"], **options)
         account = (
             "admin user create --username bench --email bench@example.org --random-password "
-            "--must-change-password=false"
+            f"--must-change-password=false --admin={admin}"
         )
         subprocess.check_output(command + account.split(), **options)
         words = "admin user generate-access-token --username bench --scopes all --raw"
@@ -79,6 +80,6 @@ def gitea(program: str, more: str = "") -> Iterator[Gitea]:
                     120,
                     "Gitea listens",
                 )
-                yield Gitea(f"http://127.0.0.1:{port}", ssh_port, token)
+                yield Gitea(f"http://127.0.0.1:{port}", ssh_port, token, Path(folder))
             finally:
                 process.terminate()

@@ -1,0 +1,1 @@
+"""Reads from a large repository, beside plain git and Gitea."""
