@@ -7,6 +7,7 @@ import msgspec
 from fastapi import Query, Request, Response
 
 from api.authorization import client_of
+from api.disconnects import while_connected
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
 from api.incomplete import require_complete
 from api.problems import problem
@@ -16,6 +17,7 @@ from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
+from node.access.rules import ANONYMOUS
 from node.answers.repositories import SearchResult
 from node.facade import Service
 from node.ports.errors import FetchFailed
@@ -93,10 +95,10 @@ class SearchRoutes:
         folder = await contents.folder(register)
         at = rev_of(register, rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
-        result = await self._workers.run(
-            Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit),
-            client,
-        )
+        job = Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
+        signed_in = request.state.who is not ANONYMOUS
+        async with while_connected(request.receive):
+            result = await self._workers.run(job, client if signed_in else None)
         await contents.check(register)
         if result.unreadable:
             contents.doubt(register, result.unreadable)

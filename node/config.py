@@ -600,11 +600,38 @@ class Config(BaseSettings):
         ge=8,
         description="Maximum concurrent client connections. Further ones get 503.",
     )
+    cores: int = Field(
+        default=0,
+        ge=0,
+        le=4096,
+        description=(
+            "Cores from which the node derives its limits (docs/run/deploy.md#a-larger-machine). "
+            "0: those that the process may use."
+        ),
+    )
+    memory_bytes: int = Field(
+        default=0,
+        ge=0,
+        description=(
+            "Memory from which the node derives its limits and caches. "
+            "0: this node's share of the machine or container."
+        ),
+    )
     pushes_max: int = Field(
-        default=8, ge=1, description="Packs received or indexed at once. Others wait, then get 503."
+        default=0,
+        ge=0,
+        description=(
+            "Packs received or indexed at once. Others wait, then get 503. "
+            "0: one for each core, and at least 8."
+        ),
     )
     fetches_max: int = Field(
-        default=16, ge=1, description="Concurrent git upload-pack processes. Further fetches wait."
+        default=0,
+        ge=0,
+        description=(
+            "Concurrent git upload-pack processes. Further fetches wait. "
+            "0: two for each core, and at least 16."
+        ),
     )
     writes_max: int = Field(
         default=128,
@@ -666,7 +693,7 @@ class Config(BaseSettings):
         ge=0,
         description=(
             "Total memory for the git processes of pushes and fetches. Above it, "
-            "the largest is killed. 0: half the memory of the machine or container."
+            "the largest is killed. 0: half of memory_bytes, or of the machine or container."
         ),
     )
     git_cpu_s_max: int = Field(

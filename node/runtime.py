@@ -16,6 +16,7 @@ from functools import partial
 import structlog
 
 from node.common.fault_points import Faults
+from node.common.platform.capacity import Capacity
 from node.common.tasks import Supervisor, Tasks
 from node.config import Config
 from node.crypto.host_keys import HostKeys
@@ -650,9 +651,8 @@ class GitServices:
         read_repair = repairs.read_repair
         self.directory = Directory(env, storage, cluster, replicas)
         self.reads = reads = Reads(env, cluster, replicas, read_repair)
-        self.fetches = Fetches(
-            env.config.fetches_max, env.clock, storage.store, env.config.free_bytes_min
-        )
+        fetches_max = env.config.fetches_max or Capacity.of(env.config).fetches
+        self.fetches = Fetches(fetches_max, env.clock, storage.store, env.config.free_bytes_min)
         self.contents = RepositoryContents(
             env, storage, cluster, replicas, read_repair, self.fetches
         )

@@ -43,6 +43,7 @@ from broker.direct_server import DirectServer
 from node.catalog.nodes import NodeRecord
 from node.common.dialer import Dialer
 from node.common.logs import configure
+from node.common.platform.capacity import Capacity
 from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.resolver import ADDRESSES
@@ -339,8 +340,9 @@ class _FrontEnd:
         service = runtime.service
         readiness = runtime.readiness
         link = runtime.base.traces.link if config.otlp_url else None
-        self._workers = Workers(store.git_environment)
-        self._for_rest = rest_workers(store.git_environment)
+        self._capacity = capacity = Capacity.of(config)
+        self._workers = Workers(store.git_environment, capacity=capacity)
+        self._for_rest = rest_workers(store.git_environment, capacity)
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
         self._connections = Connections(Limits.of(config), request_log)
@@ -396,8 +398,12 @@ class _FrontEnd:
         yield from each("connections", self._connections.by_side(REPLICATE_PATH))
         yield from of_limiter("connections", self._connections.load)
         yield from of_limiter("ssh", self._ssh.load)
-        yield from of_limiter("pages", self._workers.limiter.load)
-        yield from of_limiter("contents", self._for_rest.limiter.load)
+        for gate, workers in ("pages", self._workers), ("contents", self._for_rest):
+            yield from of_limiter(gate, workers.lanes.load)
+            for lane, waited_s in workers.lanes.waited_s.items():
+                yield Reading("slot_wait_seconds_total", waited_s, (gate, lane))
+        yield Reading("capacity_cores", self._capacity.cores)
+        yield Reading("capacity_memory_bytes", self._capacity.memory_bytes)
         yield from of_limiter("packs", store.load)
         yield from each("messages_refused_total", self._network.codec.refused)
         yield from each("git_seconds", store.git_seconds)
@@ -478,13 +484,15 @@ def _bucket(config: Config) -> Bucket | None:
 
 
 def _limits(config: Config) -> GitLimits:
+    capacity = Capacity.of(config)
     return GitLimits(
         memory_bytes_max=config.git_memory_bytes_max,
-        memory_together_bytes_max=config.git_memory_together_bytes_max,
+        memory_together_bytes_max=config.git_memory_together_bytes_max or config.memory_bytes // 2,
         cpu_s_max=config.git_cpu_s_max,
         inflated_bytes_max=config.inflated_bytes_max,
         pack_bytes_max=config.pack_bytes_max,
         free_bytes_min=config.free_bytes_min,
-        pushes_max=config.pushes_max,
-        fetches_max=config.fetches_max,
+        pushes_max=config.pushes_max or capacity.pushes,
+        fetches_max=config.fetches_max or capacity.fetches,
+        pack_threads=capacity.pack_threads,
     )

@@ -14,7 +14,7 @@ from api.problems import problem
 from api.request_log import log_entry_of
 from api.site import SITE, chosen_site
 from api.web.page_request import SPENT
-from node.workers.pool import Spent
+from node.workers.lanes import Spent
 
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _INHERITED = frozenset(
@@ -70,10 +70,15 @@ async def call(
     sent = list[Message]()
     received.put_nowait({"type": "http.request", "body": content})
 
+    async def receive() -> Message:
+        """A read ends when the client leaves, once the client's own body has been read."""
+        follows_client = received.empty() and method == "GET" and req.body
+        return await (req.request.receive() if follows_client else received.get())
+
     async def send(message: Message) -> None:
         sent.append(message)
 
-    await req.request.app(scope | {"query_string": urlencode(query).encode()}, received.get, send)
+    await req.request.app(scope | {"query_string": urlencode(query).encode()}, receive, send)
     if not sent or sent[-1].get("more_body", len(sent) == 1):
         raise problem(
             "no-answer", "The node that stores the repository did not finish its response."

@@ -33,6 +33,7 @@ from node.access.rules import ANONYMOUS, Right
 from node.access.state import AccessState
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
 from node.facade import Service
@@ -41,6 +42,7 @@ from node.protocol.model.names import HIDDEN_PREFIX, RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.timing import Timing
 from node.service.read.reads import Consistency
+from node.workers.lanes import Lanes
 from node.workers.objects.calls import Body, Call, CallResult, Refused, decoded
 from node.workers.pool import Workers
 
@@ -76,13 +78,10 @@ def from_terraform(headers: Mapping[str, str]) -> bool:
     return "stone-crop-preview" in headers.get("accept", "")
 
 
-def rest_workers(environment: Mapping[str, str]) -> Workers:
+def rest_workers(environment: Mapping[str, str], capacity: Capacity | None = None) -> Workers:
     """Creates REST's own worker pool.
     API bursts then cannot slow the web UI, and the UI's git blame cannot delay commits."""
-    limiter = ConcurrencyLimiter(
-        "REST requests", at_once=3, at_once_each=2, waiting=512, wait_s=10.0, each="client"
-    )
-    return Workers(environment, nice=0, limiter=limiter)
+    return Workers(environment, nice=0, capacity=capacity, lanes=Lanes.for_rest)
 
 
 class Backend:

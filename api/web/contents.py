@@ -1,14 +1,13 @@
 """Pages that show a repository's content.
 Each handler defines a job, and a worker renders the body (``node/workers/html``)."""
 
-import asyncio
 from collections.abc import Callable
 from functools import partial
 from typing import Any
 
-from starlette.requests import ClientDisconnect
 from starlette.responses import RedirectResponse, Response
 
+from api.disconnects import while_connected
 from api.site import base_url
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import (
@@ -152,35 +151,14 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
     register = req.register
     folder = await contents.folder(register)
     job = job_of(str(folder.path), folder.copy, rev.word, rev.oid, path)
-    result = await _unless_gone(req, job)
+    client = req.client if req.signed_in else None
+    async with while_connected(req.request.receive):
+        result = await req.workers.run(job, client, req.spent)
     await contents.check(register)
     if result.unreadable:
         contents.doubt(register, result.unreadable)
         raise FetchFailed(result.unreadable)
     return result
-
-
-async def _unless_gone(req: PageRequest, job: Job[R]) -> R:
-    """Runs the job. A disconnect cancels it only while it is queued: killing a worker costs more
-    than finishing the job."""
-
-    async def watch() -> None:
-        while (await req.request.receive())["type"] != "http.disconnect":
-            pass
-        limit.reschedule(0)
-
-    try:
-        async with asyncio.timeout(None) as limit:
-            watching = asyncio.create_task(watch())
-            try:
-                client = req.client if req.signed_in else None
-                return await req.workers.run(job, client, watching.cancel, req.spent)
-            finally:
-                watching.cancel()
-    except TimeoutError:
-        if limit.expired():
-            raise ClientDisconnect from None
-        raise
 
 
 def _search_text(req: PageRequest) -> str:

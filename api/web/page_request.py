@@ -22,8 +22,9 @@ from node.facade import Service
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.workers.html.formatting import environment
+from node.workers.lanes import Spent
 from node.workers.links import Links
-from node.workers.pool import Spent, Workers
+from node.workers.pool import Workers
 
 SPENT = "gitquorum.spent"
 """The key of ``PageRequest.spent`` in the ASGI scope."""

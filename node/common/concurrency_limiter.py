@@ -99,7 +99,7 @@ class ConcurrencyLimiter:
     def check(self, key: RepoId, client: str = "") -> None:
         """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading
         the request's body."""
-        if self._free(key):
+        if self.is_free(key):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
             self._refuse(
@@ -129,13 +129,13 @@ class ConcurrencyLimiter:
             Busy: at once if the queue is full, or when the queue has stood still for ``wait_s``, or
                 after ``limit_s``.
         """
-        await self._acquire(key, client, waited_s)
+        await self.acquire(key, client, waited_s)
         try:
             yield
         finally:
-            self._release(key, client)
+            self.release(key, client)
 
-    def _free(self, key: RepoId) -> bool:
+    def is_free(self, key: RepoId) -> bool:
         return self._working < self._at_once and self._by_key[key] < self._at_once_each
 
     @property
@@ -150,12 +150,13 @@ class ConcurrencyLimiter:
         here = sum(waiter.client == client for waiter in self._waiters if waiter.key == key)
         return here >= share or waits >= self._waiting_each
 
-    async def _acquire(self, key: RepoId, client: str, waited_s: float) -> None:
+    async def acquire(self, key: RepoId, client: str, waited_s: float) -> None:
+        """Like ``turn``, for a caller that calls ``release`` itself."""
         self.check(key, client)
-        if self._free(key):
+        if self.is_free(key):
             # Skipping the queue is fair here, because every waiting request is blocked by its own
             # repository's limit.
-            self._enter(key, client)
+            self.enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
         self._waiters.append(waiter)
@@ -191,16 +192,17 @@ class ConcurrencyLimiter:
         """Removes a waiter that gave up.
         If that waiter was just granted a turn, the turn passes to the next waiter."""
         if waiter.turn.done():
-            self._release(waiter.key, waiter.client)
+            self.release(waiter.key, waiter.client)
         else:
             self._dequeue(waiter)
 
-    def _enter(self, key: RepoId, client: str) -> None:
+    def enter(self, key: RepoId, client: str) -> None:
+        """Takes a turn at once, even beyond the limits."""
         self._working += 1
         self._by_key[key] += 1
         self._by_client[client] += 1
 
-    def _release(self, key: RepoId, client: str) -> None:
+    def release(self, key: RepoId, client: str) -> None:
         self._working -= 1
         _decrement(self._by_key, key)
         if self._waiters:
@@ -212,7 +214,7 @@ class ConcurrencyLimiter:
             if waiter is None:
                 break
             self._dequeue(waiter)
-            self._enter(waiter.key, waiter.client)
+            self.enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
         # Decrement last, so that other clients win ties against this client.
         _decrement(self._by_client, client)
@@ -224,7 +226,7 @@ class ConcurrencyLimiter:
         least = math.inf
         for waiter in self._waiters:
             holds = self._by_client[waiter.client]
-            if holds < least and self._free(waiter.key):
+            if holds < least and self.is_free(waiter.key):
                 found = waiter
                 least = holds
                 if holds == fewest:

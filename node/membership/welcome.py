@@ -20,6 +20,8 @@ OWN = {
     "public_ssh",
     "fault_points",
     "replicas",
+    "cores",
+    "memory_bytes",
     "data_dir",
     "private_key",
     "hook_key",

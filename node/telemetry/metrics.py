@@ -210,6 +210,14 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "Requests that were refused because of the concurrency limit.",
             gate=GATES,
         ),
+        counter(
+            "slot_wait_seconds_total",
+            "Time that pages and API requests have waited for a worker.",
+            gate=("pages", "contents"),
+            lane=("quick", "long", "anonymous"),
+        ),
+        gauge("capacity_cores", "The cores from which the node derives its limits."),
+        gauge("capacity_memory_bytes", "The memory from which the node derives its limits."),
     ),
     "Disks": (
         optional(

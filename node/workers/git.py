@@ -9,22 +9,25 @@ import os
 import re
 import select
 import shlex
+import signal
 import subprocess
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager, nullcontext, suppress
 from copy import copy
 from dataclasses import dataclass, replace
 from functools import cached_property
+from math import inf
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import IO, Any, TypeVar
 
 from node.common.commit_graph import is_sound
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
+from node.workers.budget import Budget
 from node.workers.charsets import decode, text_of, visible
 from node.workers.identities import identity_in
-from node.workers.jobs import BEYOND_GIT, GIT_S, Job
+from node.workers.jobs import BEYOND_GIT, Job, Limits
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
@@ -32,6 +35,9 @@ READ_BYTES = 256 * 1024
 WORD_LENGTH_MAX = 16 * 1024
 """The maximum length of an argument to git.
 A file name in a tree can exceed the system's limit for arguments."""
+
+WALKS = frozenset(("blame", "for-each-ref", "log", "merge-base", "rev-list", "tag"))
+"""The commands whose cost grows with the history or the number of refs (``budget.py``)."""
 
 COMMIT_FORMAT = "--format=%H%x00%P%x00%aN%x00%at%x00%ct%x00%<(400,trunc)%s%x00"
 COMMIT_FIELDS = 6
@@ -124,14 +130,14 @@ class Git:
     """Runs git in one repository.
     ``advice`` is a git command with which the user can view the same content in a clone."""
 
-    def __init__(self, folder: str) -> None:
+    def __init__(self, folder: str, budget: Budget | None = None) -> None:
+        self.budget = budget or Budget(Limits())
         self.advice = "git log"
         self.exit_code = 0
         """The exit code of the last command."""
         self.reads_graph = False
         self._folder = folder
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
-        self._ends_at = time.monotonic() + GIT_S
 
     @cached_property
     def object_format(self) -> ObjectFormat:
@@ -145,7 +151,8 @@ class Git:
 
     @property
     def left_s(self) -> float:
-        return self._ends_at - time.monotonic()
+        """The time that is left for walks. Other work gets ``budget.work_left_s``."""
+        return self.budget.left_s
 
     def with_variables(self, **variables: str) -> "Git":
         twin = copy(self)
@@ -184,7 +191,7 @@ class Git:
     def limited_output(
         self,
         *words: str,
-        for_s: float = GIT_S,
+        for_s: float = inf,
         bytes_max: int = OUTPUT_BYTES_MAX,
         stdin: bytes = b"",
         enough: Callable[[bytes], bool] = lambda piece: False,
@@ -192,14 +199,13 @@ class Git:
     ) -> tuple[bytes, bool]:
         """Returns the output up to the limit, and whether it is complete. ``enough`` is called with
         each chunk, and can stop the read. ``stdin`` must fit in a pipe's buffer."""
-        with TemporaryFile() as errors, self._start(words, errors.fileno()) as git:
-            try:
-                ends_at = min(self._ends_at, time.monotonic() + for_s)
-                output, complete = _read(git, stdin, ends_at, bytes_max, enough)
-                code = git.wait() if complete else 0
-                self.exit_code = code
-            finally:
-                git.kill()
+        with TemporaryFile() as errors, self._running(words, errors) as (git, left_s):
+            ends_at = time.monotonic() + min(left_s, for_s)
+            output, complete = _read(git, stdin, ends_at, bytes_max, enough)
+            code = git.wait() if complete else 0
+            if code == -signal.SIGXCPU:
+                return output, False
+            self.exit_code = code
             if code and not (code == 1 and may_find_nothing):
                 raise _failure(words[0], code, errors)
         return output, complete
@@ -209,7 +215,7 @@ class Git:
         """Raises ``TooMuch``, ``Unreadable``."""
         with (
             TemporaryFile() as errors,
-            self._start(("cat-file", "--batch"), errors.fileno()) as git,
+            self._running(("cat-file", "--batch"), errors) as (git, _),
         ):
             assert git.stdin is not None
             assert git.stdout is not None
@@ -218,7 +224,20 @@ class Git:
                     yield ObjectReader(git.stdin.fileno(), answers)
             except EOFError:
                 raise _failure("cat-file", git.wait(), errors) from None
+
+    @contextmanager
+    def _running(
+        self, words: tuple[str, ...], errors: IO[bytes]
+    ) -> Iterator[tuple["subprocess.Popen[bytes]", float]]:
+        """Yields the process, and the time that it may take."""
+        with (
+            self.budget.walking() if words[0] in WALKS else nullcontext(),
+            self._start(words, errors.fileno()) as git,
+        ):
+            try:
+                yield git, self.budget.limit(git.pid)
             finally:
+                self.budget.forget(git.pid)
                 git.kill()
 
     def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":
@@ -302,7 +321,8 @@ class Git:
         regex: bool = False,
         ignore_case: bool = True,
     ) -> tuple[list[Match], bool]:
-        """Returns the matching lines below ``path``, and whether the search was complete."""
+        """Returns the matching lines below ``path``, and whether the search was complete.
+        ``for_s`` limits anonymous callers, and regular expressions, which can be hostile."""
         if regex:
             how = ["-E"]
         elif "\\" in query:
@@ -316,9 +336,12 @@ class Git:
         words = ["grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--"]
         if path:
             words.append(path)
-        output, complete = self.limited_output(
-            *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
-        )
+        if not regex:
+            for_s = self.budget.for_walk(for_s)
+        with nullcontext() if regex else self.budget.walking():
+            output, complete = self.limited_output(
+                *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
+            )
         return _MATCH.findall(output), complete
 
     def blob(self, oid: str, bytes_max: int) -> bytes:

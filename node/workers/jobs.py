@@ -14,8 +14,18 @@ PARTIAL_CACHE_S = 60.0
 """How long to cache a result that is incomplete because time ran out."""
 
 GIT_S = 4.5
-"""The time limit for a whole job. The node kills the process half a second later."""
-LIMITS = f"{GIT_S:g} s and {RESULT_BYTES_MAX >> 20} MiB"
+"""The time limit for an anonymous caller's job. For a signed-in caller, it limits the CPU time of
+everything but walks (``budget.py``)."""
+SIGNED_IN_S = 300.0
+"""The time limit for a signed-in caller's job."""
+SLOW_S = 0.25
+"""A job is slow once its walks have taken this long."""
+MEMORY_BYTES = 512 * 1024**2
+"""The memory limit for a worker, and for each git process but a signed-in caller's walks."""
+LIMITS = (
+    f"{RESULT_BYTES_MAX >> 20} MiB and {GIT_S:g} s, "
+    f"or {SIGNED_IN_S / 60:g} minutes for reading history when signed in"
+)
 """The limits on one job, for refusals."""
 
 BEYOND_GIT = re.compile(
@@ -36,6 +46,15 @@ IMAGES = {
 }
 
 
+class Limits(msgspec.Struct, frozen=True):
+    """What one job may use. The defaults are those of an anonymous caller."""
+
+    wall_s: float = GIT_S
+    work_s: float = GIT_S
+    signed_in: bool = False
+    walk_bytes: int = MEMORY_BYTES
+
+
 class Result(msgspec.Struct, kw_only=True):
     """The fields common to all job results."""
 
@@ -45,6 +64,12 @@ class Result(msgspec.Struct, kw_only=True):
     """Why git could not read the repository."""
     fault: str = ""
     """The traceback, if the job hit a bug."""
+    interim: bool = False
+    """Whether the job is slow and still running. The result then holds a preview, or nothing."""
+    starved: bool = False
+    """Whether the job ran out of time because the machine was busy."""
+    worked_s: float = 0.0
+    """The CPU time of everything but walks."""
 
 
 R = TypeVar("R", bound=Result)
@@ -64,11 +89,17 @@ class Job(msgspec.Struct, Generic[R], frozen=True, tag=True):
     """The object id for ``rev``, possibly abbreviated. It is empty if ``rev`` does not resolve."""
     path: str = ""
 
+    @property
+    def walk(self) -> str:
+        """Names the walk that this job makes. Jobs with the same name in one repository tend to
+        take equally long. It is empty if nothing is known in advance."""
+        return ""
+
     def too_large(self) -> R:
         """Returns the fallback result for a job that exceeds its time, memory or output limit."""
         raise NotImplementedError
 
 
-def framed(message: Job[Any] | Result) -> bytes:
+def framed(message: Job[Any] | Limits | Result) -> bytes:
     encoded = msgspec.msgpack.encode(message)
     return len(encoded).to_bytes(HEAD_BYTES) + encoded

@@ -12,43 +12,40 @@ import sys
 from asyncio.subprocess import PIPE, Process
 from collections.abc import Callable, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
 from math import inf
-from typing import Any, cast
+from typing import Any, NamedTuple, cast
 
 import msgspec
 from msgspec.structs import astuple
 
 from node.common.bounded_dict import LruCache
-from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.platform.capacity import Capacity
 from node.common.tasks import Tasks
 from node.ports.errors import Busy
-from node.protocol.model.ids import RepoId
-from node.workers.jobs import GIT_S, HEAD_BYTES, Job, R, Result, framed
+from node.workers.jobs import GIT_S, HEAD_BYTES, SIGNED_IN_S, Job, Limits, R, Result, framed
+from node.workers.lanes import Lanes, Slot, Spent
 
-AT_ONCE = 2
-"""The number of concurrent jobs.
-Each client runs at most one job, and all anonymous users count as one client."""
-WAITING = 64
-"""The queue's length. One client may fill a quarter, since its abandoned requests count too."""
-WAIT_S = 5.0
-"""How long a job may wait in the queue."""
 NICE = 10
 START_S = 20.0
-JOB_S = GIT_S + 0.5
+GRACE_S = 0.5
+"""A worker that has not answered this long after its time limit is killed."""
+QUICK_S = 1.0
+"""After this time, a job leaves the quick lane even if it is not walking."""
 IDLE_S = 600.0
 
-CACHE_BYTES_MAX = 32 * 1024**2
 ENTRY_BYTES = 2048
+_STARVED = "this node is too busy to finish the request in time; try again"
 
 
-@dataclass(slots=True)
-class Spent:
-    """The time that the jobs of one request have taken so far.
-    Together they get the limits of a single job."""
+class _Cached(NamedTuple):
+    result: Result
+    until: float
+    signed_in: bool
+    """Whether the job had the limits of a signed-in caller."""
 
-    waiting_s: float = 0.0
-    running_s: float = 0.0
+
+class _NoRoom(Exception):
+    """The job is slow, and the long lane is full."""
 
 
 class Workers:
@@ -59,57 +56,85 @@ class Workers:
         self,
         environment: Mapping[str, str],
         nice: int = NICE,
-        limiter: ConcurrencyLimiter | None = None,
+        capacity: Capacity | None = None,
+        lanes: Callable[[Capacity], Lanes] = Lanes.for_pages,
     ) -> None:
         self._nice = nice
-        self.limiter = limiter or ConcurrencyLimiter(
-            "pages", at_once=AT_ONCE, at_once_each=1, waiting=WAITING, wait_s=WAIT_S, limit_s=WAIT_S
-        )
+        self._capacity = capacity or Capacity()
+        self.lanes = lanes(self._capacity)
         self._environment = environment
         self._idle: dict[Process, asyncio.TimerHandle] = {}
         self._ending = Tasks()
-        self._cache = LruCache[Job[Any], tuple[Result, float]](CACHE_BYTES_MAX)
-        """The cached results and their expiry times."""
+        self._cache = LruCache[Job[Any], _Cached](self._capacity.cache_bytes)
 
     async def run(
         self,
         job: Job[R],
         client: str | None,
-        begins: Callable[[], object] = lambda: None,
         spent: Spent | None = None,
+        on_slow: Callable[[R | None], object] = lambda preview: None,
     ) -> R:
-        """Returns the job's result. ``client`` is ``None`` for anonymous users. Calls ``begins``
-        when the job leaves the queue.
+        """Returns the job's result. ``client`` is ``None`` for anonymous users. If a signed-in
+        caller's job is slow, or waits behind slow ones, ``on_slow`` gets what it has so far.
 
-        The caller must have checked the access rights. Raises ``Busy``.
+        The caller must have checked the access rights. Cancelling ends the job's processes.
+        Raises ``Busy``.
         """
-        result = self._cached(job)
+        signed_in = client is not None
+        result = self._cached(job, signed_in)
         if result is not None:
             return result
 
         spent = spent or Spent()
-        now = asyncio.get_running_loop().time
-        if spent.running_s >= JOB_S:
-            return job.too_large()
-        who = "strangers" if client is None else f"account {client}"
-        queued_at = now()
-        waited_s = spent.waiting_s
-        async with self.limiter.turn(RepoId(who), who, waited_s):
-            # Concurrent waits count once.
-            spent.waiting_s = max(spent.waiting_s, waited_s + now() - queued_at)
-            begins()
-            shortened = spent.running_s > 0
-            result = self._cached(job) or await self._run_in_process(job, spent)
+        if self._limits(spent, signed_in) is None:
+            return _out_of_time(job, spent)
+        slot = Slot(self.lanes, job, client, spent)
+        try:
+            await slot.take(lambda: on_slow(None))
+            try:
+                return await self._run_in_slot(job, signed_in, spent, slot, on_slow)
+            except _NoRoom:
+                await slot.take_long(lambda: None)
+                return await self._run_in_slot(job, signed_in, spent, slot, on_slow)
+        finally:
+            slot.release()
 
-        if result is None:
-            result = job.too_large()
-            if shortened:  # with the whole limit, the job might finish
-                return result
+    async def _run_in_slot(
+        self,
+        job: Job[R],
+        signed_in: bool,
+        spent: Spent,
+        slot: Slot,
+        on_slow: Callable[[R | None], object],
+    ) -> R:
+        cached = self._cached(job, signed_in)
+        limits = self._limits(spent, signed_in)
+        if cached is not None or limits is None:
+            return cached or _out_of_time(job, spent)
+
+        now = asyncio.get_running_loop().time
+        shortened = spent.running_s > GRACE_S or spent.worked_s > GRACE_S
+        result = await self._run_in_process(job, limits, spent, slot, on_slow)
+        spent.worked_s += result.worked_s
         if result.fault:
             raise RuntimeError(f"a worker failed:\n{result.fault}")
-        if result.cache_s and not result.unreadable and self._cache.get(job) is None:
-            self._cache.put(job, (result, now() + result.cache_s), _weight(job, result))
+        if result.starved:
+            raise Busy(_STARVED)
+
+        might_improve = shortened and result.cache_s < inf
+        if result.cache_s and not result.unreadable and not might_improve:
+            self._cache.discard(job)
+            entry = _Cached(result, now() + result.cache_s, signed_in)
+            self._cache.put(job, entry, _weight(job, result))
         return result
+
+    def _limits(self, spent: Spent, signed_in: bool) -> Limits | None:
+        """Returns ``None`` if the request's earlier jobs have used up its time."""
+        wall_s = (SIGNED_IN_S if signed_in else GIT_S) - spent.running_s
+        work_s = GIT_S - spent.worked_s
+        if min(wall_s, work_s) <= 0:
+            return None
+        return Limits(wall_s, work_s, signed_in, self._capacity.walk_bytes)
 
     async def close(self) -> None:
         """Stops the workers. Call this after the front end has stopped."""
@@ -119,30 +144,37 @@ class Workers:
 
     # ------------------------------------------------------------ processes
 
-    async def _run_in_process(self, job: Job[R], spent: Spent) -> R | None:
-        """Returns ``None`` if the time runs out."""
-        if spent.running_s >= JOB_S:  # a concurrent job has used the rest
-            return None
+    async def _run_in_process(
+        self,
+        job: Job[R],
+        limits: Limits,
+        spent: Spent,
+        slot: Slot,
+        on_slow: Callable[[R | None], object],
+    ) -> R:
         process = await self._acquire_process()
-        now = asyncio.get_running_loop().time
+        loop = asyncio.get_running_loop()
         assert process.stdin is not None
         result = None
-        began_at = now()
+        began_at = loop.time()
         try:
-            process.stdin.write(framed(job))
-            async with asyncio.timeout(JOB_S - spent.running_s):
-                frame = await _read_frame(process)
-                result = cast(R, msgspec.msgpack.decode(frame, type=job.result_type))
+            process.stdin.write(framed(limits) + framed(job))
+            async with asyncio.timeout(limits.wall_s + GRACE_S):
+                result = await _result_of(process, job, slot, on_slow)
         except TimeoutError:
-            return None
+            # If the job had computed for all this time, its own limit would have ended it.
+            raise Busy(_STARVED) from None
         except asyncio.IncompleteReadError as error:
-            raise Busy("the worker process exited unexpectedly; try again") from error
+            if await process.wait() != -signal.SIGVTALRM:
+                raise Busy("the worker process exited unexpectedly; try again") from error
+            refusal = job.too_large()
+            refusal.worked_s = limits.work_s
+            return refusal
         finally:
-            spent.running_s += now() - began_at
+            spent.running_s += loop.time() - began_at
             if result is None:
                 self._end(process)
             else:
-                loop = asyncio.get_running_loop()
                 self._idle[process] = loop.call_later(IDLE_S, self._end, process)
         return result
 
@@ -172,17 +204,52 @@ class Workers:
         timer = self._idle.pop(process, None)
         if timer is not None:
             timer.cancel()
-        if process.returncode is None:
+        if process.returncode in (None, -signal.SIGVTALRM):
             with suppress(ProcessLookupError):
                 os.killpg(process.pid, signal.SIGKILL)
         self._ending.spawn(process.communicate(b""))
 
-    def _cached(self, job: Job[R]) -> R | None:
-        result, until = self._cache.get(job) or (None, inf)
-        if until < asyncio.get_running_loop().time():
+    def _cached(self, job: Job[R], signed_in: bool) -> R | None:
+        """A signed-in caller does not get what was cut short for an anonymous one."""
+        entry = self._cache.get(job)
+        if entry is None:
+            return None
+        if entry.until < asyncio.get_running_loop().time():
             self._cache.discard(job)
             return None
-        return cast("R | None", result)
+        if signed_in and not entry.signed_in and entry.until < inf:
+            return None
+        return cast(R, entry.result)
+
+
+def _out_of_time(job: Job[R], spent: Spent) -> R:
+    """Refuses a job whose request has no time left. Raises ``Busy`` if the request mostly waited
+    for a core."""
+    if spent.worked_s < GIT_S / 2:
+        raise Busy(_STARVED)
+    return job.too_large()
+
+
+async def _result_of(
+    process: Process, job: Job[R], slot: Slot, on_slow: Callable[[R | None], object]
+) -> R:
+    """Waits for the worker's answer, and moves a slow job out of the quick lane."""
+
+    async def read() -> R:
+        return cast(R, msgspec.msgpack.decode(await _read_frame(process), type=job.result_type))
+
+    timer = asyncio.get_running_loop().call_later(QUICK_S, slot.leave_quick_lane)
+    try:
+        result = await read()
+    finally:
+        timer.cancel()
+    if not result.interim:
+        slot.record_quick_walk()
+        return result
+    on_slow(result)
+    if not slot.leave_quick_lane():
+        raise _NoRoom
+    return await read()
 
 
 def _weight(job: Job[Any], result: Result) -> int:

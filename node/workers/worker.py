@@ -4,29 +4,29 @@ import os
 import resource
 import sys
 import traceback
+from contextlib import suppress
+from pathlib import Path
 
 import msgspec
 
+from node.workers.budget import Budget
 from node.workers.git import Git, TooMuch, Unreadable
 from node.workers.html import pages
 from node.workers.html.formatting import templates
 from node.workers.html.job import PageJob
-from node.workers.jobs import HEAD_BYTES, Result, framed
+from node.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
 from node.workers.objects import operations, search
 from node.workers.objects.calls import Call, Search
 
-MEMORY_BYTES_MAX = 512 * 1024**2
-"""The memory limit for this process, and for each git process."""
 
-
-def run(job: PageJob | Call | Search) -> Result:
-    git = Git(job.folder)
+def run(job: PageJob | Call | Search, budget: Budget) -> Result:
+    git = Git(job.folder, budget)
     try:
         if isinstance(job, PageJob):
             return pages.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
     except (TooMuch, MemoryError):
-        return job.too_large()
+        return job.result_type(starved=True) if budget.is_starved else job.too_large()
     except Unreadable as error:
         return job.result_type(unreadable=str(error))
     except Exception:
@@ -36,21 +36,36 @@ def run(job: PageJob | Call | Search) -> Result:
 def main() -> None:
     for name in templates().list_templates():
         templates().get_template(name)
-    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES_MAX, MEMORY_BYTES_MAX))
+    # The hard limit stays, so that a walk can be given more.
+    _, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    resource.setrlimit(resource.RLIMIT_DATA, (MEMORY_BYTES, hard))
     resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-    jobs = sys.stdin.buffer
-    answers = sys.stdout.buffer
-    result = Result()
-    while True:
-        # The first, empty result tells the pool that this worker is ready.
-        answers.write(framed(result))
-        answers.flush()
-        head = jobs.read(HEAD_BYTES)
-        if not head:
-            return
-        result = run(
-            msgspec.msgpack.decode(jobs.read(int.from_bytes(head)), type=PageJob | Call | Search)
-        )
+    with suppress(OSError):  # if memory runs out, the kernel kills a worker rather than the node
+        Path("/proc/self/oom_score_adj").write_text("1000")
+
+    _send(Result())  # tells the pool that this worker is ready
+    while frame := _receive():
+        budget = Budget(msgspec.msgpack.decode(frame, type=Limits), _announce)
+        job = msgspec.msgpack.decode(_receive(), type=PageJob | Call | Search)
+        with budget.enforced():
+            result = run(job, budget)
+        result.worked_s = budget.worked_s
+        _send(result)
+
+
+def _announce(preview: Result | None) -> None:
+    result = preview or Result()
+    result.interim = True
+    _send(result)
+
+
+def _receive() -> bytes:
+    return sys.stdin.buffer.read(int.from_bytes(sys.stdin.buffer.read(HEAD_BYTES)))
+
+
+def _send(result: Result) -> None:
+    sys.stdout.buffer.write(framed(result))
+    sys.stdout.buffer.flush()
 
 
 if __name__ == "__main__":

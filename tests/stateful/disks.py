@@ -29,6 +29,8 @@ from node.storage.journal.journal import SqliteJournal
 from node.storage.list_index import SqliteIndexFolder
 from node.storage.uses import SqliteUses
 from node.workers import git, pool, worker
+from node.workers.budget import Budget
+from node.workers.jobs import Limits
 from tests.longruns.accidents.machine import Machine, serving
 from tests.longruns.accidents.simulation import SerialLoop, Simulation
 from tests.support.fakes.fakes import LoopClock
@@ -57,7 +59,6 @@ class DiskSimulation(Simulation):
             group_commit: {"Thread": _JournalWriter},
             memory.MemoryWatch: {"add": lambda *_: None},
             pool.Workers: {"_run_in_process": _run_job},
-            git: {"GIT_S": GIT_S},
         }
         with (
             patch.object(runtime, "SIMULATED_S_MAX", math.inf),
@@ -181,4 +182,4 @@ async def _run_job(workers, job, *_):
     with patch.object(
         git, "os", SimpleNamespace(**vars(git.os) | {"environ": workers._environment})
     ):
-        return worker.run(job)
+        return worker.run(job, Budget(Limits(GIT_S, GIT_S)))

@@ -23,6 +23,7 @@ from node.access.protect import (
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
 from node.config import Config
 from node.ports.errors import AccessRefused
@@ -89,10 +90,11 @@ class Protector:
     ) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
+        pushes_max = config.pushes_max or Capacity.of(config).pushes
         self._judged = ConcurrencyLimiter(
             "pushes judged by pre_receive",
-            at_once=config.pushes_max,
-            at_once_each=config.pushes_max,
+            at_once=pushes_max,
+            at_once_each=pushes_max,
             waiting=config.writes_waiting_max,
             wait_s=JUDGED_S,
         )

@@ -10,9 +10,8 @@ import os
 import threading
 import time
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from contextlib import suppress
-from pathlib import Path
 from typing import Protocol
 
 import psutil
@@ -21,9 +20,6 @@ import structlog
 log = structlog.get_logger()
 
 POLL_S = 0.2
-
-CGROUPS = Path("/sys/fs/cgroup")
-OWN_CGROUPS = Path("/proc/self/cgroup")
 
 
 class Watched(Protocol):
@@ -94,29 +90,3 @@ def _bytes_of(groups: Collection[int]) -> Counter[int]:
                 memory = psutil.Process(pid).memory_info()
                 held[group] += memory.rss - memory.shared
     return held
-
-
-def machine_bytes() -> int:
-    """The memory of this machine, or the limit of this container or systemd service."""
-    sizes = [psutil.virtual_memory().total]
-    for limit in _limit_files():
-        with suppress(OSError, ValueError):  # the cgroup file is missing, or contains "max"
-            sizes.append(int(limit.read_text()))
-    return min(sizes)
-
-
-def _limit_files() -> Iterator[Path]:
-    """Yields the limits of this process's cgroup and its ancestors. The kernel enforces them all.
-
-    A container may see its own cgroup at the root, whatever path the kernel reports."""
-    own: dict[str, str] = {}
-    with suppress(OSError):
-        for line in os.fsdecode(OWN_CGROUPS.read_bytes()).split("\n"):
-            controllers, _, path = line.partition(":")[2].partition(":")
-            if path:
-                own |= dict.fromkeys(controllers.split(","), path)
-
-    # The first file belongs to cgroup v2, and the second to v1.
-    for controller, name in (("", "memory.max"), ("memory", "memory.limit_in_bytes")):
-        group = Path(own.get(controller, "").lstrip("/"))
-        yield from (CGROUPS / controller / each / name for each in (group, *group.parents))

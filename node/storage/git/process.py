@@ -34,9 +34,10 @@ from types import TracebackType
 from typing import IO, ParamSpec
 
 from node.common.counts import Histogram
+from node.common.platform.capacity import machine_bytes
 from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.git.memory import MemoryWatch, machine_bytes
+from node.storage.git.memory import MemoryWatch
 from node.storage.threads import Threads, wait_shielded
 
 P = ParamSpec("P")
@@ -78,6 +79,8 @@ class GitLimits:
     free_bytes_min: int = 256 * 1024**2
     pushes_max: int = 8
     fetches_max: int = 16
+    pack_threads: int = 2
+    """The threads with which one fetch searches for deltas."""
     warm_max: int = 4
     """The number of prestarted ``git index-pack`` processes for small pushes; 0 turns them off."""
     warm_idle_s: float = 20.0

@@ -46,7 +46,7 @@ def show(git: Git, job: PageJob) -> PageResult:
         job.path,
         for_s=git.left_s - RESERVE_S,
     )
-    lines, hurried = file_lines(decode(content), entry.name, git.left_s - RESERVE_S)
+    lines, hurried = file_lines(decode(content), entry.name, git.budget.work_left_s - RESERVE_S)
     commits = _commits_by_line(git, output)
     runs = []
     at = 0

@@ -39,10 +39,10 @@ class Side(NamedTuple):
 def tokenize(git: Git, sides: Sequence[Side]) -> tuple[Mapping[Side, Sequence[Tokens]], bool]:
     """Returns the tokens of each side by line, and a flag that is true if the time ran out."""
     found: dict[Side, Sequence[Tokens]] = {}
-    if git.left_s < RESERVE_S:
+    if git.budget.work_left_s < RESERVE_S:
         return found, bool(sides)
     blobs = _blobs(git, [side.oid for side in sides[:BLOBS_MAX]]) if sides else {}
-    with suppress(OutOfTime), in_time(git.left_s - RESERVE_S):
+    with suppress(OutOfTime), in_time(git.budget.work_left_s - RESERVE_S):
         for side in sides:
             if side.oid in blobs:
                 found[side] = line_tokens(

@@ -144,7 +144,7 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     ]
     for file in binary[:WIDE_FILES_MAX]:
         if (
-            git.left_s > 1
+            git.budget.work_left_s > 1
             and file.oid != file.old_oid
             and SUBMODULE not in (file.old_mode, file.mode)
         ):

@@ -68,7 +68,7 @@ def _file(git: Git, job: PageJob, entry: Entry, result: PageResult) -> None:
     shown = _without_lines(git, job, entry, content)
     document = formats.is_rendered(entry.name)
     if shown is None:
-        lines, hurried = file_lines(decode(content), entry.name, git.left_s)
+        lines, hurried = file_lines(decode(content), entry.name, git.budget.work_left_s)
         result.hurried = hurried or (document and not job.source)
         result.facts = facts_of(entry, content, len(lines))
         shown = Shown(lines)

@@ -57,9 +57,19 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     file: int = 0
     """Show only the file with this number in the diff, counting from 1."""
 
+    @property
+    def walk(self) -> str:
+        walks = {
+            "blame": True,
+            "compare": True,
+            "log": bool(self.path),
+            "find": bool(self.query) and not self.names_only,
+        }
+        return self.kind if walks.get(self.kind) else ""
+
     def too_large(self) -> PageResult:
         html = (
-            f'<p class="empty">Too large to show here within {LIMITS}. '
+            f'<p class="empty">Too large to show here. The limits are {LIMITS}. '
             "Clone the repository to see it.</p>"
         ).encode()
         return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)

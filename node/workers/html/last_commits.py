@@ -24,6 +24,7 @@ from node.workers.git import WORD_LENGTH_MAX, Commit, Git, ObjectReader, Unreada
 from node.workers.html.job import PageJob
 
 WALK_S = 3.5
+"""The time for the walk of an anonymous caller."""
 RESERVE_S = 0.6
 """The history walk stops this long before the page's deadline, to leave time for other work."""
 SKIP_AFTER = 100
@@ -51,8 +52,8 @@ The key identifies the folder and the starting commit."""
 def last_commits(git: Git, job: PageJob, start: str, names: Collection[str]) -> dict[str, Commit]:
     """Maps each entry's name ("" for the folder itself) to its last commit.
     Omits the remaining entries if time runs out."""
-    ends_at = time.monotonic() + min(WALK_S, git.left_s - RESERVE_S)
-    with git.reader() as reader:
+    ends_at = time.monotonic() + min(git.budget.for_walk(WALK_S), git.left_s - RESERVE_S)
+    with git.budget.walking(), git.reader() as reader:
         walk = _Walk(git, reader, job, start, ends_at)
         entries = {}
         for entry in _ENTRIES[ObjectFormat.of(start)].findall(walk.tree):

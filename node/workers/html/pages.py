@@ -29,7 +29,9 @@ def run(git: Git, job: PageJob) -> PageResult:
             cache_s=0,
         )
     except (TooMuch, MemoryError):
-        message = f"Too large to show here within {LIMITS}. In a clone, run:"
+        if git.budget.is_starved:
+            raise
+        message = f"Too large to show here. The limits are {LIMITS}. In a clone, run:"
         html = render("instead.html", job, message=message, command=git.advice)
         return PageResult("Too large to show", html, 422, cache_s=PARTIAL_CACHE_S)
     if result.unfinished or result.hurried:

@@ -75,6 +75,11 @@ class Call(Job[CallResult], frozen=True, kw_only=True):
     login: str = ""
     """The default author."""
 
+    @property
+    def walk(self) -> str:
+        walks = {"compare": True, "log": bool(self.path or self.filters)}
+        return self.operation if walks.get(self.operation) else ""
+
     def too_large(self) -> CallResult:
         return CallResult(problem="invalid-request", detail=TOO_LARGE, cache_s=0)
 
@@ -85,6 +90,10 @@ class Search(Job[CallResult], frozen=True, kw_only=True):
     regex: bool
     ignore_case: bool
     matches_max: int
+
+    @property
+    def walk(self) -> str:
+        return "find"
 
     def too_large(self) -> CallResult:
         return CallResult(problem="invalid-request", detail=TOO_LARGE, cache_s=PARTIAL_CACHE_S)

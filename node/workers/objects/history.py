@@ -9,6 +9,7 @@ from node.workers.charsets import text_of
 from node.workers.comparison import Comparison
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import Absent, Entry, Git, is_plain
+from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, valid
@@ -21,7 +22,7 @@ PATCHES_BYTES_MAX = 2 * 1024**2
 COUNT_S = 0.05
 """The time limit for counting commits."""
 ONLY_COUNT_S = 3.0
-"""The time limit with ``per_page=1``, which clients request to learn the total."""
+"""An anonymous caller's time with ``per_page=1``, which clients request to learn the total."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _CHANGE = re.compile(r"(?:R\d+\0([^\0]*)|[A-Z])\0([^\0]*)\0")
@@ -53,12 +54,16 @@ def log(git: Git, call: Call) -> CallResult:
     if len(oids) <= call.per_page:
         return result_of(commits, total=skipped + len(oids))
 
-    for_s = ONLY_COUNT_S if call.per_page == 1 else COUNT_S
-    key = (for_s, *words)
+    only_count = call.per_page == 1
+    for_s = git.budget.for_walk(ONLY_COUNT_S) if only_count else COUNT_S
+    key = (only_count, git.budget.limits.signed_in, *words)
     if key not in _counts:
         output, complete = git.limited_output("rev-list", "--count", *words, for_s=for_s)
         _counts[key] = int(output) if complete else None
-    return result_of(commits, total=_counts[key])
+    result = result_of(commits, total=_counts[key])
+    if only_count and result.total is None:
+        result.cache_s = PARTIAL_CACHE_S
+    return result
 
 
 def summary(git: Git, call: Call) -> CallResult:

@@ -23,6 +23,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from api.git.pkt import pkt
 from broker.kinds import BY_MESSAGE, REQUESTS
+from node.common.platform.capacity import Capacity, machine_bytes, machine_cores
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
 from node.ports.transport import TaggedMessage
@@ -446,7 +447,7 @@ def test_stalled_readers_do_not_block_a_clone(direct: Cluster, work: Work, tmp_p
     oid = work.commit("noise")
     work.git("push", "--quiet", direct.url(2, name), "HEAD:main")
     direct.agree(name)
-    turns = int(Config.model_fields["fetches_max"].default)
+    turns = Capacity(machine_cores(), machine_bytes() // 3).fetches
     body = pkt(f"want {oid} ofs-delta\n".encode()) + b"0000" + pkt(b"done\n")
     head = (
         f"POST /{name}.git/git-upload-pack HTTP/1.1\r\n"

@@ -69,6 +69,9 @@ class _Borrowed:
         with suppress(ConnectionError):
             await self.stdin.wait_closed()
 
+    async def wait(self):
+        return await asyncio.to_thread(self.process.wait)
+
     async def communicate(self, _):
         await self.disconnect()
         self.line.close()

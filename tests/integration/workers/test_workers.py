@@ -15,6 +15,7 @@ from node.common.bounded_dict import LruCache
 from node.ports.errors import Busy
 from node.workers import pool as module
 from node.workers.html.job import PageJob
+from node.workers.lanes import Spent
 from node.workers.pool import Workers
 from tests.support.processes import children_running, is_alive
 from tests.support.waiting import until
@@ -60,7 +61,7 @@ async def test_a_process_starts_when_needed_and_ends_when_idle(
     assert (await workers.run(job, None)).status == 200
     (process,) = running()
     assert process.nice() == min(19, os.nice(0) + 1)
-    assert process.rlimit(psutil.RLIMIT_DATA) == (512 * 1024**2,) * 2
+    assert process.rlimit(psutil.RLIMIT_DATA)[0] == 512 * 1024**2
     await until(lambda: not running(), every_s=0.05)
 
 
@@ -75,7 +76,7 @@ async def test_the_page_cache_is_bounded(
     assert len(calls(tmp_path)) == 2 * 4, "1 made room for 2, and 0 was used in between"
 
 
-async def test_one_of_the_two_workers_is_reserved_for_signed_in_users(
+async def test_anonymous_users_leave_workers_to_signed_in_users(
     workers: Workers, job: PageJob, tmp_path: Path
 ) -> None:
     (tmp_path / "hold").touch()
@@ -99,7 +100,7 @@ async def test_twenty_one_concurrent_readers_are_all_served(
     crowd = asyncio.gather(
         *(workers.run(replace(job, version=number), f"reader-{number}") for number in range(21))
     )
-    await until(lambda: workers.limiter.load.waiting == 19 or crowd.done(), every_s=0.01)
+    await until(lambda: workers.lanes.load.waiting == 19 or crowd.done(), every_s=0.01)
     (tmp_path / "hold").unlink()
     assert {made.status for made in await crowd} == {200}
 
@@ -110,8 +111,9 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
     await workers.run(job, None)
     (tmp_path / "hold").touch()
     with monkeypatch.context() as patched:
-        patched.setattr(module, "JOB_S", 1.0)
-        assert (await workers.run(replace(job, page=2), None)).status == 422
+        patched.setattr(module, "GRACE_S", 1.0 - module.GIT_S)
+        with pytest.raises(Busy):
+            await workers.run(replace(job, page=2), None)
     pid = calls(tmp_path)[-1]
     await until(lambda: not running() and not is_alive(pid), every_s=0.05)
     (tmp_path / "hold").unlink()
@@ -121,23 +123,24 @@ async def test_a_hanging_process_is_killed_together_with_its_git_child(
 async def test_the_jobs_of_one_request_share_one_limit(
     workers: Workers, job: PageJob, tmp_path: Path
 ) -> None:
-    spent = module.Spent()
+    spent = Spent()
     assert (await workers.run(job, None, spent=spent)).status == 200
     assert spent.running_s > 0
     (tmp_path / "hold").touch()
-    spent.running_s = module.JOB_S - 0.2
-    assert (await workers.run(replace(job, page=2), None, spent=spent)).status == 422
+    spent.running_s = module.GIT_S - 0.2
+    with pytest.raises(Busy):
+        await workers.run(replace(job, page=2), None, spent=spent)
     (tmp_path / "hold").unlink()
+    spent.worked_s = module.GIT_S
     assert [
         (await workers.run(replace(job, page=page), None, spent=spent)).status for page in (1, 3)
     ] == [200, 422]
-    await until(lambda: not running(), every_s=0.05)
     assert (await workers.run(replace(job, page=2), None)).status == 200, (
         "another request does not inherit the failure"
     )
-    async with workers.limiter.turn("strangers"):
+    async with workers.lanes.anonymous.turn("anonymous"):
         queued = asyncio.create_task(
-            workers.run(replace(job, page=4), None, spent=module.Spent(waiting_s=1e6))
+            workers.run(replace(job, page=4), None, spent=Spent(waiting_s=1e6))
         )
         for _ in range(10):
             await asyncio.sleep(0)

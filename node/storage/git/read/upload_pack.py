@@ -51,7 +51,6 @@ _OURS = re.compile(
 A client cannot fake one: no git message starts with request text."""
 
 SETTINGS = {
-    "pack.threads": "2",
     "pack.useBitmaps": "true",
     # With reuse, git may send a delta but omit its base if the base is unreachable.
     "pack.allowPackReuse": "false",
@@ -86,6 +85,7 @@ def upload_pack(
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
         settings = SETTINGS | ONE_COMMIT_SETTINGS if _wants_one_commit(request) else SETTINGS
+        settings = settings | {"pack.threads": str(git.limits.pack_threads)}
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned

@@ -25,14 +25,14 @@ def rendered(git: Git, job: PageJob, path: str, text: str) -> Markup | None:
     Converters are imported on first use."""
     command = external.command_for(path)
     if command:
-        to_html = partial(external.to_html, command, timeout_s=git.left_s)
+        to_html = partial(external.to_html, command, timeout_s=git.budget.work_left_s)
     else:
         to_html = import_module(
             f"{__package__}.{'rst' if path.lower().endswith(RST) else 'markdown'}"
         ).to_html
     targets = Targets(git, job.oid, links_of(job), str(PurePosixPath(path).parent))
     try:
-        with in_time(git.left_s):
+        with in_time(git.budget.work_left_s):
             return sanitized(to_html(text.replace("\r\n", "\n")), targets)
     except Unreadable:
         raise

@@ -282,7 +282,7 @@ async def test_a_file_is_shown_as_plain_text_if_pygments_hangs(here: WebSite, yo
     assert "!--" * 2 in page.result().replace("&lt;", "").replace("<", "")
     assert longest_s < 0.5, "the node's own process was busy"
     ((kept, _),) = here.workers[A]._cache._entries.values()
-    assert kept[0].hurried, "the alarm has rung"
+    assert kept.result.hurried, "the alarm has rung"
 
 
 async def test_a_commit_shows_message_parents_refs_and_a_diff(here: WebSite, you: Visitor) -> None:
@@ -393,7 +393,7 @@ async def test_a_request_is_dequeued_when_its_client_disconnects(
     here: WebSite, you: Visitor
 ) -> None:
     await here.create(WEB, {"a": "1"})
-    limiter = here.workers[A].limiter
+    limiter = here.workers[A].lanes.quick
     async with limiter.turn("one"), limiter.turn("another"):
         answer = await ask(you.app, "GET", f"/{WEB}", headers=BROWSER, then="hang up")
     assert not answer.complete, "it has waited until the node gave up"

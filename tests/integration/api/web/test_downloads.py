@@ -197,9 +197,9 @@ async def test_notes_that_do_not_fit_into_the_time_limit_of_the_page_are_plain_t
 ):
     run = pool.Workers._run_in_process
 
-    async def slowly(self, job, spent):
-        result = await run(self, job, spent)
-        spent.running_s += pool.JOB_S
+    async def slowly(self, job, limits, spent, *more):
+        result = await run(self, job, limits, spent, *more)
+        spent.worked_s += pool.GIT_S
         return result
 
     async with site(tmp_path, access="open") as here:

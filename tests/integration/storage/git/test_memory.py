@@ -13,7 +13,6 @@ import pytest
 from node.ports.errors import ShortOfMemory
 from node.protocol.model.ids import TxnId
 from node.storage.git import memory
-from node.storage.git.memory import machine_bytes
 from node.storage.git.process import Git, GitLimits, Spawned
 from node.storage.git.store import DiskObjects
 from node.storage.threads import Threads
@@ -96,19 +95,3 @@ async def test_a_push_or_fetch_killed_at_the_memory_limit_reports_why(
         with pytest.raises(ShortOfMemory):
             await anext(store.reader.upload_pack(value.name, protocol="", request=b"0000"))
     await store.close()
-
-
-@pytest.mark.parametrize(("said", "limited"), [("max\n", False), (f"{64 * MIB}\n", True)])
-@pytest.mark.parametrize(
-    "file",
-    ["memory.max", "a.slice/memory.max", "a.slice/b/memory.max", "memory/c/memory.limit_in_bytes"],
-)
-def test_the_memory_limit_of_a_container_or_service_is_respected(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, file: str, said: str, limited: bool
-) -> None:
-    (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
-    (tmp_path / file).write_text(said)
-    (tmp_path / "own").write_text("4:cpu,memory:/c\n0::/a.slice/b\n")
-    monkeypatch.setattr(memory, "CGROUPS", tmp_path)
-    monkeypatch.setattr(memory, "OWN_CGROUPS", tmp_path / "own")
-    assert (machine_bytes() == 64 * MIB) is limited

@@ -1,0 +1,153 @@
+"""Keeps a job within its limits, inside the worker.
+
+A job does two kinds of work. *Walks* read history or search a tree. Their cost grows with the
+repository, so a signed-in caller gets minutes for them. All other work parses, compares or renders
+files, which a pusher can make arbitrarily slow. It gets a few seconds of CPU time, whoever asks.
+CPU time is counted so that a busy machine does not make a harmless file seem too large.
+"""
+
+import os
+import resource
+import signal
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+
+from node.workers.jobs import GIT_S, SLOW_S, Limits, Result
+
+WALK_NICE = 15
+"""The priority of a slow walk, which is below that of votes, fetches and quick requests."""
+RESERVE_S = 0.5
+"""The CPU time that a git process must leave for the rest of the job."""
+
+
+class Budget:
+    """The time that one job has left. ``announce`` is called once, in another thread, when the job
+    has walked for ``SLOW_S``. It gets the job's preview, if there is one."""
+
+    def __init__(
+        self, limits: Limits, announce: Callable[[Result | None], object] = lambda preview: None
+    ) -> None:
+        self.limits = limits
+        self.preview: Callable[[], Result] | None = None
+        """Renders what the job can show while it walks. It must neither run git nor highlight."""
+        self._announce = announce
+        self._announced = False
+        self._began_at = time.monotonic()
+        self._cpu_before_s = _cpu_s()
+        self._walking = False
+        self._walked_s = 0.0
+        self._walked_cpu_s = 0.0
+        self._walkers: set[int] = set()
+
+    @property
+    def left_s(self) -> float:
+        return self._began_at + self.limits.wall_s - time.monotonic()
+
+    @property
+    def worked_s(self) -> float:
+        """The CPU time of everything but walks."""
+        return _cpu_s() - self._cpu_before_s - self._walked_cpu_s
+
+    @property
+    def work_left_s(self) -> float:
+        if self._walking:
+            return min(self.left_s, self.limits.work_s)
+        return min(self.left_s, self.limits.work_s - self.worked_s)
+
+    @property
+    def is_starved(self) -> bool:
+        """Whether the time has run out while the job was mostly waiting for a core or the disk."""
+        used_s = _cpu_s() - self._cpu_before_s
+        within_limit = self.worked_s < self.limits.work_s - RESERVE_S
+        return self.left_s < GIT_S / 4 and used_s < self.limits.wall_s / 2 and within_limit
+
+    def for_walk(self, anonymous_s: float) -> float:
+        """Returns the time for a walk that an anonymous caller may spend ``anonymous_s`` on."""
+        return self.left_s - 1.0 if self.limits.signed_in else anonymous_s
+
+    @contextmanager
+    def enforced(self) -> Iterator[None]:
+        """Has the kernel end this process with ``SIGVTALRM`` if it computes beyond its limit."""
+        signal.setitimer(signal.ITIMER_VIRTUAL, self.limits.work_s)
+        try:
+            yield
+        finally:
+            signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+
+    @contextmanager
+    def walking(self) -> Iterator[None]:
+        """Counts the block as a walk. It must wait for the git processes that it starts."""
+        if self._walking or not self.limits.signed_in:
+            yield
+            return
+        began_at = time.monotonic()
+        cpu_before_s = _cpu_s()
+        alarm_s, _ = signal.setitimer(signal.ITIMER_VIRTUAL, 0)
+        timer = threading.Timer(SLOW_S - self._walked_s, self._on_slow)
+        timer.start()
+        self._walking = True
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
+            self._walking = False
+            self._walkers.clear()
+            self._walked_s += time.monotonic() - began_at
+            self._walked_cpu_s += _cpu_s() - cpu_before_s
+            signal.setitimer(signal.ITIMER_VIRTUAL, alarm_s)
+
+    def limit(self, pid: int) -> float:
+        """Sets the limits of a git process that has just started, and returns its time."""
+        if self._walking:
+            self._walkers.add(pid)
+            if self._announced:
+                _lower_priority(pid)
+            _set_limit(pid, resource.RLIMIT_DATA, self.limits.walk_bytes)
+            return self.left_s
+        left_s = self.work_left_s
+        if not self.limits.signed_in or left_s <= 0:
+            return left_s
+        is_limited = _set_limit(pid, resource.RLIMIT_CPU, max(1, round(left_s - RESERVE_S)))
+        return self.left_s if is_limited else left_s
+
+    def _on_slow(self) -> None:
+        announced = self._announced
+        self._announced = True
+        for pid in list(self._walkers):
+            _lower_priority(pid)
+        if not announced:
+            self._announce(self.preview() if self.preview else None)
+
+    def forget(self, pid: int) -> None:
+        """Call this before waiting for a process, because its ID may then be used again."""
+        self._walkers.discard(pid)
+
+
+def _cpu_s() -> float:
+    """The CPU time of this process, and of the children that it has waited for."""
+    children = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return time.process_time() + children.ru_utime + children.ru_stime
+
+
+def _set_limit(pid: int, kind: int, soft: int) -> bool:
+    """Returns false if the process has exited, or the system cannot limit another process."""
+    if not hasattr(resource, "prlimit"):
+        return False
+    try:
+        _, hard = resource.getrlimit(kind)
+        unlimited = hard == resource.RLIM_INFINITY
+        resource.prlimit(pid, kind, (soft if unlimited else min(soft, hard), hard))
+    except OSError:
+        return False
+    return True
+
+
+def _lower_priority(pid: int) -> None:
+    """On Linux, each thread has its own priority."""
+    with suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, pid, max(os.nice(0), WALK_NICE))
+        for thread in os.listdir(f"/proc/{pid}/task"):
+            os.setpriority(os.PRIO_PROCESS, int(thread), max(os.nice(0), WALK_NICE))
