@@ -590,7 +590,7 @@ class Config(BaseSettings):
         default=4 * 1024**2, ge=4096, description="Largest list of ref updates of a push."
     )
     fetch_request_bytes_max: int = Field(
-        default=16 * 1024**2, ge=4096, description="Largest want/have list of a fetch."
+        default=32 * 1024**2, ge=4096, description="Largest want/have list of a fetch."
     )
     gzip_ratio_max: int = Field(
         default=200, ge=2, description="Largest compression ratio of a request body."
@@ -685,7 +685,8 @@ class Config(BaseSettings):
         ge=64 * 1024**2,
         description=(
             "Memory that one git process may allocate, not counting mapped files. A push that "
-            "changes a large file needs twice the size of the file, plus the size of the change."
+            "changes a large file needs twice the size of the file, plus the size of the change. "
+            "Maintenance may use about 560 bytes more for each object."
         ),
     )
     git_memory_together_bytes_max: int = Field(
@@ -765,8 +766,8 @@ class Config(BaseSettings):
         default=50_000,
         ge=0,
         description=(
-            "Object count at which a repository gets a reachability bitmap, "
-            "which speeds up clones. 0: no new bitmaps."
+            "Object count at which a repository gets a reachability bitmap and a commit-graph, "
+            "which speed up clones and history. 0: no new ones."
         ),
     )
     bundle_bytes_min: int = Field(

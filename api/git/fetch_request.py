@@ -15,7 +15,7 @@ from itertools import chain
 from operator import itemgetter
 from typing import TYPE_CHECKING
 
-from api.git.pkt import BadPktLine, Special, framed, packets, pkt
+from api.git.pkt import BadPktLine, Run, Special, framed, packets, pkt
 from api.request_log import ReadKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
@@ -39,6 +39,8 @@ _V0_WORDS = (
 _MALFORMED = re.compile(rf"shallow (?!{OID_PATTERN}\Z)|deepen(-since)? (?![0-9]+\Z)".encode())
 """Matches malformed lines. git would echo such a line in its error output, so a client could use it
 to forge git errors."""
+_WANTS = re.compile(rb"(?:0032want [0-9a-f]{40}\n|004awant [0-9a-f]{64}\n){2,1000}")
+"""Matches consecutive wants. The checkout of a partial clone sends one for each file."""
 _V2_CAPABILITIES = (b"agent", b"object-format", b"server-option")
 _WHO_ASKS = re.compile(rb"(agent|session-id)=[!-~]*")
 """Matches the client's agent or session ID. It must be printable, because git stops parsing at a
@@ -124,7 +126,7 @@ def read_request(body: bytes, version: int) -> FetchRequest:
         BadPktLine: it is not framed as pkt-lines.
         BadFetchRequest: the lines are not a valid fetch request.
     """
-    lines = packets(body)
+    lines = packets(body, _WANTS)
     first = next(lines, None)
     if first is None:
         raise BadFetchRequest("the request is empty")
@@ -234,7 +236,7 @@ def _is_limited(words: set[bytes]) -> bool:
 
 def _add(asked: "_Hash", line: bytes | Special) -> None:
     """Hashes the line with its framing, so that different lists of lines hash differently."""
-    asked.update(framed(line))
+    asked.update(b"run %d %b" % (len(line), line) if isinstance(line, Run) else framed(line))
 
 
 def _v2_head(lines: Iterator[bytes | Special]) -> tuple[bytes, ObjectFormat, Special | None]:

@@ -6,6 +6,7 @@ pack, belong to the next reader. No packet may be longer than git allows, and ea
 limit on the total size of its packets. Reference: gitprotocol-common(5).
 """
 
+import re
 from binascii import Error as NotHex
 from binascii import unhexlify
 from collections.abc import Iterator
@@ -26,6 +27,10 @@ class Special(Enum):
     """Separator between the parts of a protocol v2 message."""
     RESPONSE_END = 2
     """End of a stateless v2 answer; no client sends it."""
+
+
+class Run(bytes):
+    """Consecutive packets that were not split. It begins with the first packet's payload."""
 
 
 class BadPktLine(ValueError):
@@ -95,8 +100,9 @@ class PktParser:
         return bytes(self._buffer)
 
 
-def packets(body: bytes) -> Iterator[bytes | Special]:
-    """Yields all packets of a complete body.
+def packets(body: bytes, runs: re.Pattern[bytes] | None = None) -> Iterator[bytes | Special]:
+    """Yields all packets of a complete body. After the first packet, each match of ``runs`` is
+    yielded as one ``Run``, which is much faster. The pattern must match only whole packets.
 
     Raises:
         BadPktLine: a packet is invalid, or the last one is truncated.
@@ -104,6 +110,10 @@ def packets(body: bytes) -> Iterator[bytes | Special]:
     at = 0
     end = len(body)
     while at < end:
+        if runs and at and (run := runs.match(body, at)):
+            yield Run(body[at + 4 : run.end()])
+            at = run.end()
+            continue
         size = packet_size(body[at : at + 4])
         if size < 4:
             yield Special(size)

@@ -42,8 +42,8 @@ FETCH_LESS = (
 )
 
 THREAD_ABOVE_BYTES = 256 * 1024
-"""A request above this size is parsed in a thread, because parsing 16 MiB of haves takes a quarter
-of a second."""
+"""A request above this size is parsed in a thread, because parsing 16 MiB of haves takes up to a
+second."""
 
 
 async def upload_pack(

@@ -65,7 +65,7 @@ def is_intact(layer: Path) -> bool:
 
 def _was_intact(layer: Path) -> bool:
     found = layer.lstat()
-    key = (layer, found.st_ino, found.st_size, found.st_mtime_ns, found.st_ctime_ns)
+    key = (layer, found.st_ino, found.st_size, found.st_mtime_ns, found.st_mode)
     verdict = _verdicts.get(key)
     if verdict is None:
         verdict = _verdicts.put(key, stat.S_ISREG(found.st_mode) and is_intact(layer))

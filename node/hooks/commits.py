@@ -3,7 +3,7 @@
 import asyncio
 from collections.abc import Iterator, Sequence
 from contextlib import aclosing, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from itertools import islice
 
 from node.ports.errors import FetchFailed
@@ -61,6 +61,7 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
 async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommit]:
     """Returns an empty list if a limit is exceeded or the commits were garbage collected.
     The event is sent anyway."""
+    wanted = replace(wanted, with_graph=True)
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
         async with asyncio.timeout(LOG_S), aclosing(reader.export(name, wanted)) as pieces:

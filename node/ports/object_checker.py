@@ -25,6 +25,7 @@ class Finding:
 
 PART_INDEX = "multi-pack-index"
 INDEX_OVER_PACKS = f"objects/pack/{PART_INDEX}"
+PART_GRAPH = "commit-graph"
 
 
 @dataclass(frozen=True, slots=True)
@@ -87,7 +88,8 @@ class IntegrityChecker(Protocol):
         ...
 
     async def verify_index(self, name: str) -> Finding | None:
-        """Checks that the multi-pack index, if there is one, is unchanged since git wrote it."""
+        """Checks that the multi-pack index, the bitmap and the commit-graph, if they exist, are
+        unchanged since git wrote them."""
         ...
 
     async def verify_objects(self, name: str) -> Finding | None:

@@ -95,6 +95,8 @@ class Log:
     """Whether to add ``--name-status``."""
     more_tips: tuple[Oid, ...] = ()
     """Further commits whose history is included."""
+    with_graph: bool = False
+    """Whether git may use the commit-graph. No right or write may then depend on the log (K5)."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -179,6 +179,10 @@ class Repairer(Protocol):
         """Rebuilds the multi-pack index."""
         ...
 
+    async def drop_graph(self, name: str) -> None:
+        """Durably removes the commit-graph, if there is one."""
+        ...
+
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """Replace these packs on disk with the given copies, whose checksums are correct.
         ``sync`` makes them durable."""

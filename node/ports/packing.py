@@ -39,7 +39,7 @@ class Reach:
 
 
 class Repacker(Protocol):
-    """Runs at most one job and one bitmap build at a time, at lowest priority (K8).
+    """Runs at most one job and one build of an index at a time, at lowest priority (K8).
     Raises ``PackRefused``/``StorageError``."""
 
     async def join(self, name: str, packs: Sequence[PackRef]) -> PackRef:
@@ -118,12 +118,27 @@ class Repacker(Protocol):
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         """Returns the packs that the repository's bitmap covers (K5), without waiting for a running
-        job."""
+        job. A bitmap that an older release has built covers none."""
         ...
 
     async def make_bitmap(self, register: Register) -> None:
         """Replaces the bitmap with a new one for the packs and refs of ``register``. The build may
         take minutes. It does not block other jobs, because a peer may be waiting for them."""
+        ...
+
+    async def graph_version(self, name: str) -> int | None:
+        """Returns the version whose commits the commit-graph has (K5), or ``None`` if the graph is
+        missing or damaged."""
+        ...
+
+    async def make_graph(self, register: Register, *, anew: bool) -> None:
+        """Like ``make_bitmap``, but adds the commits that the refs reach to the commit-graph.
+        With ``anew``, all other commits are dropped from it."""
+        ...
+
+    async def is_graph_truthful(self, register: Register) -> bool:
+        """Whether the commit-graph, if there is one, agrees with the commits that the refs reach.
+        Reads every commit."""
         ...
 
 

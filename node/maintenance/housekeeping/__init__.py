@@ -1,2 +1,2 @@
-"""Keeps repositories small and fast: repacks, garbage collection, bitmaps, and compression of
+"""Keeps repositories small and fast: repacks, garbage collection, indexes, and compression of
 history."""

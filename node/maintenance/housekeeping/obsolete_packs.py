@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable
 import structlog
 
 from node.common.bounded_dict import BoundedDict
-from node.maintenance.housekeeping.bitmaps import Bitmaps
+from node.maintenance.housekeeping.indexes import Index, Indexes
 from node.ports.errors import DiskFailed, NodeError
 from node.ports.packing import ObsoletePacks
 from node.protocol.model.ids import RepoId
@@ -24,6 +24,9 @@ PAGES_S = 5.0
 The web UI is a separate process, and enforces this limit itself."""
 
 BITMAP_LATER_S = 2.0
+RENEWAL_S = 30.0
+"""How long collected packs may stay visible while the bitmap that covers them is renewed.
+That takes a fraction of the time of a new bitmap, during which every clone would be slow."""
 REPOSITORIES_MAX = 4096
 SYNC_S = 10.0
 
@@ -51,11 +54,11 @@ class ObsoletePackRemoval:
         self._report = report
         self._replicas = replicas
         self._obsolete_packs = obsolete_packs
-        self.bitmaps = Bitmaps(env, storage.store)
+        self.indexes = Indexes(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
         self._collected_go_at = BoundedDict[RepoId, float](REPOSITORIES_MAX)
         """For each repository, the deadline for deleting collected packs (K3).
-        A bitmap build is aborted at this deadline."""
+        The build of an index is aborted at this deadline."""
         self._hidden_at = BoundedDict[RepoId, dict[str, float]](REPOSITORIES_MAX)
         """When this process hid each pack, by the monotonic clock.
         A jump of the wall clock falsifies the files' ages."""
@@ -69,9 +72,9 @@ class ObsoletePackRemoval:
     async def round(
         self, repository: RepoId, *, urgent: Callable[[], bool] = lambda: False
     ) -> float | None:
-        """Renews the bitmap, and hides or deletes obsolete packs. Returns the seconds until the
+        """Renews the indexes, and hides or deletes obsolete packs. Returns the seconds until the
         next round. ``urgent`` reports whether a garbage collection has happened, even during this
-        call. If so, no bitmap is built first. Raises ``NodeError``."""
+        call. If so, the packs wait at most ``RENEWAL_S`` for a bitmap. Raises ``NodeError``."""
         replica = await self._replicas.get(repository)
         # Wait, or this round would miss a half-written repack.
         if not await replica.write_out(patient=True):
@@ -99,14 +102,21 @@ class ObsoletePackRemoval:
         hidden_s = {name: age_s for name, age_s in ages_s.items() if name not in needed}
         delete = {name for name, age_s in hidden_s.items() if age_s >= self._keep_s}
 
-        bitmap_due = await self.bitmaps.due(register)
+        due = await self.indexes.due(register)
         # Renew the bitmap first, because removing obsolete packs also removes the bitmap that
         # covers them (K5).
-        if bitmap_due:
+        if due:
             await self._durable(register)
-            if not (urgent() or delete or self.bitmaps.busy):
-                within_s = self._time_for_bitmap_s(repository, hidden_s.values())
-                bitmap_due = not await self.bitmaps.make(register, within_s)
+            covered = await self.indexes.in_bitmap(register)
+            if delete or self.indexes.busy:
+                pass
+            elif not urgent():
+                within_s = self._time_for_indexes_s(repository, hidden_s.values())
+                due = await self.indexes.make(register, due, within_s)
+            elif hide & covered:
+                due = await self.indexes.make(register, due, min(RENEWAL_S, self._keep_s))
+            if Index.BITMAP in due and not urgent():
+                hide -= covered
         if hide or delete:
             await self._durable(register)
             await self._step(register, hide, delete)
@@ -122,12 +132,13 @@ class ObsoletePackRemoval:
         if any(name not in register.packs and name not in hidden_s for name in on_disk):
             # Recheck later: a pack was just hidden, or belongs to a change that may be aborted.
             waits_s.append(self._keep_s)
-        if bitmap_due:
+        if due:
             waits_s.append(BITMAP_LATER_S)
+        waits_s += self.indexes.retries_s(repository).values()
         return min(waits_s, default=None)
 
-    def _time_for_bitmap_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
-        """Returns how long a bitmap build may take before collected packs must be deleted, or
+    def _time_for_indexes_s(self, repository: RepoId, hidden_s: Iterable[float]) -> float | None:
+        """Returns how long the indexes may take before collected packs must be deleted, or
         ``None`` if there are no such packs. Packs that were hidden before a restart shorten this
         time."""
         left_s = self._collected_go_at.get(repository, 0.0) - self._clock.now()
@@ -161,6 +172,7 @@ class ObsoletePackRemoval:
 
     async def _step(self, register: Register, hide: frozenset[str], delete: set[str]) -> None:
         try:
+            await self.indexes.drop_stale_graph(register)
             await self._obsolete_packs.leave_out(register.name, hide | delete)
             await asyncio.sleep(min(PAGES_S, self._keep_s))
             await self._obsolete_packs.wait_for_readers(register.name)

@@ -1,5 +1,5 @@
 """Decides when this node repacks a repository (``repack.py``) or collects its garbage
-(``garbage_collection.py``), and when it checks for obsolete packs and renews a bitmap
+(``garbage_collection.py``), and when it checks for obsolete packs and renews its indexes
 (``obsolete_packs.py``).
 
 Applied changes and the scrub trigger the work. The node that decided the triggering change runs the
@@ -154,7 +154,7 @@ class PackScheduler:
                 if register.marked_packs and await self._began_collection(register):
                     self._collections[repository] = _Plan(self._env.clock.now(), quiet=False)
                 if register.exists and await removal.has_unlisted(register):
-                    # Collected packs must not wait for a new bitmap.
+                    # Collected packs must not wait long for a new bitmap.
                     self._storage.dirty.changed(register, None, mine=False)
                 else:
                     self._storage.dirty.checked(register)
@@ -259,11 +259,11 @@ class PackScheduler:
             if not register.exists:
                 return
             if move.collected:
-                removal.bitmaps.interrupt(register.repository)
+                removal.indexes.interrupt(register.repository)
             if (
                 move.replaced
                 or (move.checked and await removal.has_unlisted(register))
-                or await removal.bitmaps.due(register)
+                or await removal.indexes.due(register)
             ):
                 self._obsolete_in(register.repository, 0.0)
 

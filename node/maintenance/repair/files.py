@@ -26,7 +26,7 @@ from node.ports.errors import (
     PackRefused,
     TransportError,
 )
-from node.ports.object_checker import PART_INDEX, Finding
+from node.ports.object_checker import PART_GRAPH, PART_INDEX, Finding
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
     Download,
@@ -79,7 +79,7 @@ class FileRepair:
         if packs:
             await self._download_packs(repository, list(packs.values()), actions)
         parts = {finding.part for finding in findings if finding.pack is None}
-        if parts - {PART_INDEX}:
+        if parts - {PART_INDEX, PART_GRAPH}:
             async with self._checker.paused(repository) as register:
                 await self._durably(repository, self._storage.store.repairer.repair_refs(register))
             actions.append("refs, HEAD and configuration written from the journal")
@@ -90,6 +90,11 @@ class FileRepair:
             # The repository's bitmap is gone and must be rebuilt (K5).
             self._storage.dirty.checked(register)
             actions.append("multi-pack index rebuilt")
+        if PART_GRAPH in parts:
+            register = await self._checker.register(repository)
+            await self._storage.store.repairer.drop_graph(register.name)
+            self._storage.dirty.checked(register)
+            actions.append("commit-graph removed, to be rebuilt")
 
     async def rewrite_all(self, register: Register) -> None:
         """Rewrites everything that may not be on the disk: refs, HEAD, configuration, and unsynced

@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Collection, Sequence
 from contextlib import asynccontextmanager
 
 from node.ports.errors import JournalDamaged, PermissionDenied, StorageError
-from node.ports.object_checker import Finding, Spend
+from node.ports.object_checker import PART_GRAPH, Finding, Spend
 from node.ports.system import Clock
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
@@ -103,6 +103,8 @@ class ReplicaChecker:
                 wrong = await store.checker.verify_index(register.name)
                 if fsck and not wrong:
                     wrong = await store.checker.verify_objects(register.name)
+                if fsck and not wrong:
+                    wrong = await self._untruthful_graph(now)
             except PermissionDenied:
                 raise
             except StorageError as error:
@@ -112,6 +114,13 @@ class ReplicaChecker:
             if fsck and not broken:
                 self._storage.dirty.walked(register)
         return [*found, *broken]
+
+    async def _untruthful_graph(self, register: Register) -> Finding | None:
+        """Finds a commit-graph that is wrong although its checksums are correct."""
+        repacker = self._storage.store.repacker
+        if repacker is None or await repacker.is_graph_truthful(register):
+            return None
+        return Finding(PART_GRAPH, "it does not agree with the commits")
 
     async def quick_check(
         self, repository: RepoId, packs: Collection[str] | None, *, lengths: bool = True

@@ -17,6 +17,7 @@ and reaps it, even if it is cancelled.
 """
 
 import asyncio
+import fcntl
 import os
 import re
 import resource
@@ -26,7 +27,7 @@ import subprocess
 import tempfile
 import time
 from collections import defaultdict
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -45,6 +46,13 @@ P = ParamSpec("P")
 READ_BYTES = 64 * 1024
 """The size of one read from a pipe. It equals a pipe's usual capacity."""
 
+WIDE_PIPE_BYTES = 512 * 1024
+WIDE_READ_BYTES = 256 * 1024
+"""The most that asyncio reads from a pipe at once."""
+GATHER_S = 0.001
+"""How long a long output may gather in its pipe. git writes a pack in pieces of 8 KiB, and to
+forward each on its own took more CPU time than git needs to make the pack."""
+
 STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
 EXIT_POLL_S = 0.002
@@ -52,6 +60,10 @@ EXEC_WAIT_S = 5.0
 
 SLOWEST_BYTES_PER_S = 100_000
 """Work on a whole repository gets one more second of CPU time per this many bytes of packs."""
+
+MEMORY_BYTES_PER_INDEX_BYTE = 20
+"""Maintenance gets this much more memory for each byte of the packs' indexes, or about 560 bytes
+for each object. A bitmap needs the most: git 2.39 took 370 bytes for each of 1.35 million."""
 
 REASON_LENGTH_MAX = 600
 _PATH = re.compile(r"(?:'|\")?/[^\s'\"]*/([^\s/'\"]+)(?:'|\")?")
@@ -92,10 +104,10 @@ class GitLimits:
         return self.cpu_s_max + stored_bytes // SLOWEST_BYTES_PER_S
 
 
-def pack_bytes_in(objects: Path) -> int:
-    """The size of the packs in an object directory. Blocking."""
+def pack_bytes_in(objects: Path, suffix: str = ".pack") -> int:
+    """The size of the packs in an object directory, or of their indexes. Blocking."""
     total = 0
-    for pack in objects.glob("pack/*.pack"):
+    for pack in objects.glob(f"pack/*{suffix}"):
         # An obsolete pack may vanish at any time; unreadable packs are left for git to report.
         with suppress(OSError):
             total += pack.stat().st_size
@@ -148,8 +160,7 @@ class Git:
             # Trust the folder regardless of its owner: it may be a volume that is mounted into a
             # container.
             "safe.directory": "*",
-            # This program writes no commit graph, and git would trust the parents listed in an
-            # incorrect graph.
+            # git trusts the parents that a graph lists, so only readers turn it on (K5).
             "core.commitGraph": "false",
             "pack.useBitmaps": "false",  # only processes that serve clients read bitmaps (K5)
             # git streams files above this size, and does not try to deltify them. It loads such a
@@ -173,10 +184,12 @@ class Git:
         binary: str = "",
         nice: int = 0,
         stored_bytes: int = 0,
+        index_bytes: int = 0,
     ) -> "Spawned":
         """Starts ``git args…``, or another program with git's limits. Runs in a worker thread.
         ``nice`` is added to the nice value of this process. ``stored_bytes`` is the size of the
-        stored packs that the process must read in full."""
+        stored packs that the process must read in full, and ``index_bytes`` that of the indexes
+        whose objects it must all keep track of."""
         errors = tempfile.TemporaryFile()  # noqa: SIM115 - Spawned.end closes it
         self._running[errors] = folder
         try:
@@ -199,7 +212,7 @@ class Git:
         spawned = Spawned(process, errors, self.seconds[command], self._running)
         try:
             _wait_until_owned(process.pid)
-            self._limit(process.pid, stored_bytes)
+            self._limit(process.pid, stored_bytes, index_bytes)
             if nice:
                 os.setpriority(os.PRIO_PROCESS, process.pid, os.nice(0) + nice)
         except BaseException:
@@ -233,14 +246,14 @@ class Git:
             await self.threads.finish(spawned.end)
             raise
 
-    def _limit(self, pid: int, stored_bytes: int) -> None:
+    def _limit(self, pid: int, stored_bytes: int, index_bytes: int) -> None:
         limits = self.limits
         _, inherited_s = resource.getrlimit(resource.RLIMIT_CPU)
         cpu_s = limits.cpu_s_for(stored_bytes)
         if inherited_s != resource.RLIM_INFINITY:  # only root may raise a hard limit
             cpu_s = min(cpu_s, inherited_s - 1)
 
-        memory_bytes = limits.memory_bytes_max
+        memory_bytes = limits.memory_bytes_max + MEMORY_BYTES_PER_INDEX_BYTE * index_bytes
         resource.prlimit(pid, resource.RLIMIT_DATA, (memory_bytes, memory_bytes))
         resource.prlimit(pid, resource.RLIMIT_CPU, (cpu_s, cpu_s + 1))
         resource.prlimit(pid, resource.RLIMIT_CORE, (0, 0))
@@ -393,6 +406,24 @@ class GitProcess:
     async def read(self) -> bytes:
         """Returns the next chunk of output, or empty bytes at the end."""
         return await self._reader.read(READ_BYTES)
+
+    async def rest(self) -> AsyncGenerator[bytes, None]:
+        """Yields the rest of a long output, in as few chunks as possible."""
+        gathers = self._widen_pipe()
+        while piece := await self._reader.read(WIDE_READ_BYTES):
+            if gathers and len(piece) < WIDE_READ_BYTES:
+                self._out.pause_reading()
+                await asyncio.sleep(GATHER_S)
+                self._out.resume_reading()
+            yield piece
+
+    def _widen_pipe(self) -> bool:
+        """Fails if the pipe is closed already, or if this user's pipes are too large in total."""
+        try:
+            fcntl.fcntl(self._out.get_extra_info("pipe"), fcntl.F_SETPIPE_SZ, WIDE_PIPE_BYTES)
+        except (OSError, ValueError):
+            return False
+        return True
 
     @property
     def running(self) -> bool:

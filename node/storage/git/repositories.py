@@ -22,6 +22,7 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from node.common.bounded_dict import BoundedDict
+from node.common.commit_graph import GRAPHS
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.names import RepositoryName
@@ -34,6 +35,7 @@ from node.storage.git.layout import (
     touch_all,
 )
 from node.storage.git.locations import QUARANTINE, REMEMBERED_MAX, TRASH, Locations
+from node.storage.git.packs.commit_graph import drop_graph
 from node.storage.git.packs.multi_pack_index import drop_index_naming
 from node.storage.git.packs.pack_files import (
     Sources,
@@ -128,6 +130,8 @@ class Repositories:
                 return
             packs = folder / "objects" / "pack"
             if any(path.stem not in register.packs for path in packs.glob("pack-*")):
+                if drop_graph(folder):
+                    touched.entry(folder / GRAPHS)
                 # Remove the multi-pack index first, then the index of each pack.
                 paths = sorted(packs.iterdir(), key=lambda it: (it.suffix == ".pack", it.name))
                 for path in paths:

@@ -228,9 +228,7 @@ async def test_a_push_on_a_forgotten_connection_reaches_the_same_voter_on_a_new_
     assert "topic" in await branches(site)
 
 
-async def test_a_push_not_from_git_is_retried_only_if_its_body_was_not_sent(
-    site, monkeypatch
-):
+async def test_a_push_not_from_git_is_retried_only_if_its_body_was_not_sent(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
 

@@ -16,6 +16,7 @@ from structlog.testing import capture_logs
 
 from node.client.sending.local import LocalRepository
 from node.command.cluster import selfcheck
+from node.common.commit_graph import is_sound
 from node.maintenance.housekeeping import obsolete_packs, pack_scheduler
 from node.protocol.model.object_format import ObjectFormat
 from node.replica import syncer
@@ -201,6 +202,7 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
             30,
             0.05,
         )
+        await until(lambda: is_sound(folder), 30, 0.05)
         await shell.run(f"verify {WEB}")
 
         headers = {

@@ -833,6 +833,9 @@ class FakeObjects:
     async def repair_index(self, name: str) -> None:
         return None
 
+    async def drop_graph(self, name: str) -> None:
+        return None
+
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         self.repositories[name].packs |= {inline.sha256: inline for _, inline in packs}
 

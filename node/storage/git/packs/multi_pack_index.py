@@ -78,8 +78,8 @@ def drop_index(folder: Path) -> bool:
 
 
 def beside_index(packs: Path) -> list[Path]:
-    """Returns the multi-pack index's companion files: bitmaps, and the extra files that git wrote
-    before version 2.36."""
+    """Returns the multi-pack index's companion files: bitmaps, their verdicts
+    (``pack_reuse.py``), and the extra files that git wrote before version 2.36."""
     return list(packs.glob(f"{PART_INDEX}-*"))
 
 

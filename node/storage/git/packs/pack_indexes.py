@@ -1,15 +1,17 @@
-"""Coordinates the writers of each repository's multi-pack index.
-``multi_pack_index.py`` handles the file itself. Blocking."""
+"""Coordinates the writers of each repository's multi-pack index and commit-graph.
+``multi_pack_index.py`` and ``commit_graph.py`` handle the files themselves. Blocking."""
 
 import threading
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
+from node.common.commit_graph import GRAPHS
 from node.ports.object_checker import INDEX_OVER_PACKS
 from node.protocol.model.change import PackRef
 from node.storage.files import fsync
 from node.storage.git.locations import Locations
+from node.storage.git.packs import commit_graph
 from node.storage.git.packs.multi_pack_index import (
     beside_index,
     drop_index,
@@ -23,7 +25,7 @@ from node.storage.git.write_tracker import LOCKS, WriteTracker, stripe
 
 
 class PackIndexes:
-    """The multi-pack-indexes of all repositories."""
+    """The multi-pack indexes and commit-graphs of all repositories."""
 
     def __init__(self, locations: Locations, writes: WriteTracker) -> None:
         self._locations = locations
@@ -54,6 +56,23 @@ class PackIndexes:
                 moved = {file.replace(target / file.name) for file in files}
                 for older in set(beside_index(target)) - moved:
                     older.unlink()
+
+    def adopt_graph(self, name: str, files: Sequence[Path], packs: Sequence[PackRef]) -> None:
+        """Moves a commit-graph into the repository, unless any of ``packs`` has been removed."""
+        folder = self._locations.need(name)
+        with self._writes.lock(name):
+            if not all(holds(pack_base(folder, pack), pack) for pack in packs):
+                return
+            for older in commit_graph.adopt_graph(folder, files):
+                commit_graph.remove_entry(older)
+        fsync(folder / GRAPHS)
+
+    def drop_graph(self, name: str) -> None:
+        folder = self._locations.need(name)
+        with self._writes.lock(name):
+            existed = commit_graph.drop_graph(folder)
+        if existed:
+            fsync((folder / GRAPHS).parent)
 
     def leave_out(self, name: str, packs: frozenset[str]) -> None:
         """Excludes these packs from future indexes, and durably removes the current index if it

@@ -19,6 +19,8 @@ import os
 import re
 import struct
 import zlib
+from array import array
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from enum import IntEnum
@@ -389,6 +391,48 @@ class Pack:
         high = self._before[min(end, 256)]
         at = _NAMES_AT + low * self._oid_bytes
         return _exactly(self._index, at, (high - low) * self._oid_bytes)
+
+    def has_delta_before_its_base(self) -> bool:
+        """Only a delta that names its base by ID can precede it. Needs 4 bytes of memory for each
+        object, and 40 more for each such delta."""
+        name = struct.Struct(f"{self._oid_bytes}s")
+        record = struct.Struct(f">{self._oid_bytes}sQ")
+        by_first_byte = defaultdict[int, bytearray](bytearray)
+        for at, base in self._ref_deltas():
+            by_first_byte[base[0]] += record.pack(base, at)
+
+        for first, records in by_first_byte.items():
+            names = name.iter_unpack(self.names(first, first + 1))
+            numbers = {each: number for number, (each,) in enumerate(names, self._before[first])}
+            for base, at in record.iter_unpack(records):
+                if base not in numbers or self._offset(numbers[base]) >= at:
+                    return True
+        return False
+
+    def _ref_deltas(self) -> Iterator[tuple[int, bytes]]:
+        """Yields the offset and the base of each delta that names its base by ID.
+        Reads the pack in order."""
+        chunks = defaultdict[int, "array[int]"](lambda: array("I"))
+        for offset in self._offsets():
+            chunks[offset // _CHUNK_BYTES].append(offset % _CHUNK_BYTES)
+        for number, starts in sorted(chunks.items()):
+            chunk_at = number * _CHUNK_BYTES
+            data = os.pread(self._data, max(starts) + _ENTRY_BYTES_MAX, chunk_at)
+            if len(data) <= max(starts) + self._oid_bytes:
+                raise MalformedPack("the pack is truncated")
+            for start in starts:
+                if (data[start] >> 4) & 7 == EntryKind.REF_DELTA:
+                    base = entry_at(data, start, self._format).base
+                    yield chunk_at + start, bytes.fromhex(str(base))
+
+    def _offsets(self) -> Iterator[int]:
+        offsets_at = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)
+        step = _CHUNK_BYTES // _WORD.size
+        for first in range(0, len(self), step):
+            count = min(step, len(self) - first)
+            words = _exactly(self._index, offsets_at + first * _WORD.size, count * _WORD.size)
+            for number, (offset,) in enumerate(_WORD.iter_unpack(words), first):
+                yield self._offset(number) if offset & _LARGE_OFFSET else offset
 
     def _offset(self, number: int) -> int:
         offsets_at = _NAMES_AT + len(self) * (self._oid_bytes + _WORD.size)

@@ -24,7 +24,7 @@ from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.files import fsync
-from node.storage.git.packs import pieces
+from node.storage.git.packs import commit_graph, pack_reuse, pieces
 from node.storage.git.packs.multi_pack_index import (
     beside_index,
     bitmap_of,
@@ -205,7 +205,8 @@ class DiskRepacker:
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:
             folder = self._repositories.locations.need(name)
-            return named_in_index(folder) if bitmap_of(folder) else set()
+            bitmap = bitmap_of(folder)
+            return named_in_index(folder) if bitmap and pack_reuse.has_verdict(bitmap) else set()
 
         return await self._git.threads.run(named)
 
@@ -220,6 +221,33 @@ class DiskRepacker:
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
         await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
+
+    async def graph_version(self, name: str) -> int | None:
+        need = self._repositories.locations.need
+        return await self._git.threads.run(lambda: commit_graph.graph_version(need(name)))
+
+    async def make_graph(self, register: Register, *, anew: bool) -> None:
+        def make(scratch: ScratchRepository) -> None:
+            folder = self._repositories.locations.need(register.name)
+            packs = register.needs(0).packs
+            for base in _bases(folder, packs):
+                scratch.add_pack(Path(base))
+            tips = {ref.oid for ref in register.refs.resident.values()}
+            version = register.position.version
+            files = commit_graph.write_graph(scratch, folder, tips, version, anew=anew)
+            self._repositories.indexes.adopt_graph(register.name, files, packs)
+
+        await in_scratch(self._git, self._quarantine, register.object_format, NICE, make)
+
+    async def is_graph_truthful(self, register: Register) -> bool:
+        def compare(scratch: ScratchRepository) -> bool:
+            folder = self._repositories.locations.need(register.name)
+            tips = {ref.oid for ref in register.refs.resident.values()}
+            return commit_graph.is_truthful(scratch, folder, tips)
+
+        if await self.graph_version(register.name) is None:
+            return True
+        return await in_scratch(self._git, self._quarantine, register.object_format, NICE, compare)
 
     async def _in_turn(
         self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
@@ -356,28 +384,39 @@ def make_bitmap(
     # git reuses the previous bitmap, and need not walk that history again.
     with suppress(FileNotFoundError):
         old = bitmap_of(repository)
-        if old and has_valid_trailer(old) and has_valid_trailer(repository / INDEX_OVER_PACKS):
+        if old and _can_be_extended(repository, old):
             _link(source, linked, named_in_index(repository) - names)
             for file in (*beside_index(source), source / PART_INDEX):
-                os.link(file, linked / file.name)
+                if file.suffix not in (pack_reuse.ALLOWED, pack_reuse.REFUSED):
+                    os.link(file, linked / file.name)
 
     (scratch.folder / "tips").write_text("".join(f"{oid}\n" for oid in tips))
-    largest = max(packs, key=lambda pack: pack.index_size_bytes)
+    preferred, safe = pack_reuse.preferred_pack(repository, packs)
     options = [
         "--bitmap",
         "--stdin-packs",
         "--refs-snapshot=tips",
-        f"--preferred-pack={largest.name}.pack",
+        f"--preferred-pack={preferred.name}.pack",
         "--no-progress",
     ]
     scratch.git(["multi-pack-index", "write", *options], (f"{name}.idx" for name in names))
 
+    bitmaps = [file for file in beside_index(linked) if file.suffix == ".bitmap"]
+    if len(bitmaps) != 1:
+        raise PackRefused(f"git multi-pack-index left {len(bitmaps)} bitmaps instead of one")
+    pack_reuse.record_verdict(bitmaps[0], scratch.object_format, safe=safe)
     made = [*beside_index(linked), linked / PART_INDEX]
-    if not any(file.suffix == ".bitmap" for file in made):
-        raise PackRefused("git multi-pack-index wrote no bitmap")
     for file in made:
         fsync(file)
     return made
+
+
+def _can_be_extended(repository: Path, bitmap: Path) -> bool:
+    """A bitmap without a verdict may prefer another of the same packs.
+    git before 2.36 would then keep the old order of objects, and write a wrong bitmap."""
+    if not pack_reuse.has_verdict(bitmap):
+        return False
+    return has_valid_trailer(bitmap) and has_valid_trailer(repository / INDEX_OVER_PACKS)
 
 
 def _link(source: Path, linked: Path, packs: Collection[str]) -> None:

@@ -48,6 +48,8 @@ class ScratchRepository:
     def __init__(self, git: Git, folder: Path, object_format: ObjectFormat, nice: int) -> None:
         self.object_format = object_format
         self.folder = folder
+        self.settings = dict(_SETTINGS)
+        """The configuration of this job's git processes."""
         self._nice = nice
         self._repository: Path | None = None
         self._git = git
@@ -115,24 +117,30 @@ class ScratchRepository:
 
         return self._run(arguments, talk)
 
-    def _stored_bytes(self) -> int:
-        """Returns the total pack size, which extends git's CPU limit.
+    def _stored_bytes(self, suffix: str) -> int:
+        """Returns the total size of the packs or their indexes, which extends git's limits.
         Returns 0 unless the job has low priority."""
         if not self._nice:
             return 0
-        return pack_bytes_in(self._repository / "objects" if self._repository else self.folder)
+        objects = self._repository / "objects" if self._repository else self.folder
+        return pack_bytes_in(objects, suffix)
 
     def _run(self, arguments: Sequence[str], talk: Callable[["Popen[bytes]"], T]) -> T:
         git = self._git
         environment = git.environment(
-            _SETTINGS,
+            self.settings,
             {
                 "GIT_DIR": git.empty_git_dir(self.object_format),
                 "GIT_OBJECT_DIRECTORY": str(self.folder),
             },
         )
         self._spawned = spawned = git.spawn(
-            arguments, environment, self.folder, nice=self._nice, stored_bytes=self._stored_bytes()
+            arguments,
+            environment,
+            self.folder,
+            nice=self._nice,
+            stored_bytes=self._stored_bytes(".pack"),
+            index_bytes=self._stored_bytes(".idx"),
         )
         spawned.reads_in(self._repository or self.folder)
         if self._nice:

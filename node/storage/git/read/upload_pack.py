@@ -5,8 +5,8 @@ The request is written while the answer is read, so neither can block the other.
 with the first read. It and its child are terminated when the iterator is closed or exhausted.
 
 The beginning of the answer is held back, because git usually hits any damage early, and the failure
-can then be hidden from the client. After that, every piece is forwarded as it arrives, including
-git's keep-alives.
+can then be hidden from the client. After that, all output is forwarded within a millisecond,
+including git's keep-alives.
 """
 
 import asyncio
@@ -16,11 +16,21 @@ from contextlib import aclosing, suppress
 from functools import partial
 from pathlib import Path
 
+from node.common.commit_graph import is_sound
 from node.ports.errors import FetchFailed, FetchRefused
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
-from node.storage.git.process import READ_BYTES, Git, GitProcess, Spawned, error_line, pack_bytes_in
+from node.storage.git.packs.pack_reuse import may_reuse
+from node.storage.git.process import (
+    READ_BYTES,
+    Git,
+    GitProcess,
+    Spawned,
+    error_line,
+    pack_bytes_in,
+    version_of,
+)
 from node.storage.git.read.archives import archive_settings, without_hidden_refs
 from node.storage.git.receive.index_pack import objects_of
 
@@ -52,8 +62,7 @@ A client cannot fake one: no git message starts with request text."""
 
 SETTINGS = {
     "pack.useBitmaps": "true",
-    # With reuse, git may send a delta but omit its base if the base is unreachable.
-    "pack.allowPackReuse": "false",
+    "pack.allowPackReuse": "false",  # unless ``pack_reuse.py`` allows it
     "uploadpack.allowSidebandAll": "true",
     "uploadpackfilter.sparse:oid.allow": "false",
 }
@@ -64,6 +73,8 @@ ONE_COMMIT_SETTINGS = {"pack.window": "0"}
 """Disables the delta search for ``clone --depth 1`` of one branch. In the Flask, Starlette and git
 repositories, that search took two fifths of the CPU time, and made the pack only 0 to 4%
 smaller."""
+GRAPH_SETTINGS = {"core.commitGraph": "true"}
+
 _WANT = re.compile(f"want ({OID_PATTERN})".encode())
 _DEPTH_1 = re.compile(rb"000cdeepen 1|000ddeepen 1\n")
 
@@ -84,14 +95,30 @@ def upload_pack(
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        settings = SETTINGS | ONE_COMMIT_SETTINGS if _wants_one_commit(request) else SETTINGS
-        settings = settings | {"pack.threads": str(git.limits.pack_threads)}
+        settings = _settings(git, folder, protocol, request)
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
 
     held_s = HELD_QUIET_S if b"no-progress" in request else HELD_S
     return _streamed(git, spawn, request, held_s)
+
+
+def _settings(git: Git, folder: Path, protocol: str, request: bytes) -> dict[str, str]:
+    settings = SETTINGS | {"pack.threads": str(git.limits.pack_threads)}
+    if _wants_one_commit(request):
+        settings |= ONE_COMMIT_SETTINGS
+    if may_reuse(folder, version_of(f"git version {git.version}")):
+        settings["pack.allowPackReuse"] = "true"
+    if _only_negotiates(protocol, request) and is_sound(folder):
+        settings |= GRAPH_SETTINGS
+    return settings
+
+
+def _only_negotiates(protocol: str, request: bytes) -> bool:
+    """Whether git walks the history, but only to find what the client has.
+    Before protocol v2, and for a relative depth, git also decides what the refs reach."""
+    return protocol == "version=2" and b"have " in request and b"deepen" not in request
 
 
 def _wants_one_commit(request: bytes) -> bool:
@@ -127,7 +154,11 @@ async def export(
         folder = find()
         git_dir = str(refs_folder or folder)
         command = [*arguments, git_dir] if isinstance(wanted, RemoteArchive) else arguments
-        environment = git.environment(settings, {"GIT_DIR": git_dir, **objects_of(folder, None)})
+        with_graph = isinstance(wanted, Log) and wanted.with_graph and is_sound(folder)
+        environment = git.environment(
+            settings | GRAPH_SETTINGS if with_graph else settings,
+            {"GIT_DIR": git_dir, **objects_of(folder, None)},
+        )
         spawned = git.spawn(command, environment, folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
@@ -196,8 +227,9 @@ async def _streamed(
                 for piece in _pieces(held):
                     yield piece
                 held = b""
-                while piece := await process.read():
-                    yield piece
+                async with aclosing(process.rest()) as rest:
+                    async for piece in rest:
+                        yield piece
         finally:
             feeding.cancel()
             await asyncio.wait([feeding])

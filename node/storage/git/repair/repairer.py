@@ -43,6 +43,9 @@ class DiskRepairer:
                 partial(self._repositories.indexes.index_packs, self._git, name, anew=True)
             )
 
+    async def drop_graph(self, name: str) -> None:
+        await self._threads.finish(self._repositories.indexes.drop_graph, name)
+
     async def restore_small(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         await self._threads.finish(
             self._repositories.restore_small, name, packs, self._stage.folder

@@ -19,7 +19,7 @@ from hashlib import sha256
 from pathlib import Path
 
 from node.ports.errors import RepositoryAbsent, StorageError
-from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX, Finding
+from node.ports.object_checker import INDEX_OVER_PACKS, PART_GRAPH, PART_INDEX, Finding
 from node.protocol.messages import TINY_PACK_BYTES_MAX
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid, RefName
@@ -30,6 +30,7 @@ from node.storage.errors import is_environmental, mentions_environment
 from node.storage.files import fsync
 from node.storage.git.layout import config_of, usable
 from node.storage.git.locations import Locations
+from node.storage.git.packs import commit_graph
 from node.storage.git.packs.multi_pack_index import beside_index, has_valid_trailer
 from node.storage.git.packs.pack_files import holds, pack_base
 from node.storage.git.process import Git, pack_bytes_in
@@ -255,7 +256,7 @@ class Hashing:
 
 
 def verify_index(locations: Locations, name: str) -> Finding | None:
-    """Verifies the trailers of the multi-pack index and its bitmap. Blocking."""
+    """Verifies the trailers of the multi-pack index, its bitmap and the commit-graph. Blocking."""
     folder = locations.find(name)
     if folder is None:
         return None
@@ -264,6 +265,8 @@ def verify_index(locations: Locations, name: str) -> Finding | None:
             unreadable = not _readable(path) and os.path.lexists(path)
             if unreadable or not has_valid_trailer(path):
                 return Finding(PART_INDEX, "its checksum is wrong")
+    if commit_graph.is_damaged(folder):
+        return Finding(PART_GRAPH, "a layer is missing, or its checksum is wrong")
     return None
 
 

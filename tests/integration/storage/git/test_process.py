@@ -88,6 +88,14 @@ async def test_limits_are_set_before_git_receives_input(git: Git, tmp_path: Path
         assert resource.prlimit(pid, resource.RLIMIT_CORE) == (0, 0)
 
 
+async def test_maintenance_gets_memory_for_each_object(git: Git, tmp_path: Path) -> None:
+    arguments = ["hash-object", "--stdin"]
+    environment = git.environment({}, {})
+    async with await git.start(git.spawn, arguments, environment, tmp_path, index_bytes=MIB) as run:
+        limit, _ = resource.prlimit(run.spawned.process.pid, resource.RLIMIT_DATA)
+    assert limit == 320 * MIB
+
+
 async def test_limits_wait_until_git_has_dropped_the_saved_user_id_of_root(
     git: Git, tmp_path: Path, monkeypatch
 ) -> None:

@@ -394,6 +394,25 @@ def test_identical_requests_from_different_clients_share_a_cache_key() -> None:
     assert clone("ofs-delta", "done").same != clone("", "done").same
 
 
+@pytest.mark.parametrize("digits", [40, 64])
+def test_every_want_of_a_long_list_is_part_of_the_cache_key(digits: int) -> None:
+    wants = [f"want {number:0{digits}x}\n" for number in range(2500)]
+    lists = [wants, *(wants[:at] + wants[at + 1 :] for at in (0, 999, 1000, 2499))]
+    assert len({fetch(*each, "done").same for each in lists}) == len(lists)
+
+
+def test_lines_after_a_long_list_of_wants_are_still_parsed() -> None:
+    wants = [f"want {number:040x}\n" for number in range(2500)]
+    assert fetch(*wants, "filter blob:none", "done").limited
+    with pytest.raises(BadFetchRequest, match="unexpected line"):
+        fetch(*wants, "deepen x", "done")
+
+
+def test_wants_that_are_hidden_in_one_line_change_the_cache_key() -> None:
+    first, second = f"want {A}\n", f"want {B}\n"
+    assert fetch(first, second, "done").same != fetch(f"{first}0032{second}\n", "done").same
+
+
 def test_a_crafted_agent_string_cannot_poison_the_response_cache() -> None:
     for agent in ("agent=\0", "agent=a\tno-progress"):
         assert (
