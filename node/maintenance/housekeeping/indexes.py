@@ -13,7 +13,7 @@ import structlog
 
 from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
-from node.ports.errors import NodeError
+from node.ports.errors import NodeError, RepositoryAbsent
 from node.ports.objects import ObjectStore
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
@@ -66,6 +66,13 @@ class Indexes:
         if Index.BITMAP not in waiting and await self._bitmap_is_due(register, total):
             due.append(Index.BITMAP)
         return due
+
+    async def may_be_due(self, register: Register) -> bool:
+        """Like ``due``, for a version that may not be on the disk yet. Raises ``NodeError``."""
+        try:
+            return bool(await self.due(register))
+        except RepositoryAbsent:  # a new repository, such as a fork, has no folder yet
+            return True
 
     def retries_s(self, repository: RepoId) -> dict[Index, float]:
         """Returns how long each failed build still waits for its next attempt."""

@@ -254,16 +254,16 @@ class PackScheduler:
         return job_s * rank
 
     async def _plan_removal(self, move: DirtyEntry, removal: ObsoletePackRemoval) -> None:
+        register = move.register
+        if not register.exists:
+            return
+        if move.collected:
+            removal.indexes.interrupt(register.repository)
         with suppress(NodeError):  # damage is reported by the component that checked the folder
-            register = move.register
-            if not register.exists:
-                return
-            if move.collected:
-                removal.indexes.interrupt(register.repository)
             if (
                 move.replaced
+                or await removal.indexes.may_be_due(register)
                 or (move.checked and await removal.has_unlisted(register))
-                or await removal.indexes.due(register)
             ):
                 self._obsolete_in(register.repository, 0.0)
 
