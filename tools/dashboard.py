@@ -151,6 +151,7 @@ ROWS = {
             {
                 "{{gate}} waiting": "sum by (gate) (gitquorum_gate_waiting{C})",
                 "{{gate}} refused": _rate("gate_refused_total", "gate"),
+                "{{lane}} lane, mean waiting": _rate("slot_wait_seconds_total", "lane"),
             },
         ),
     ),

@@ -51,6 +51,10 @@ UNSENT_BYTES = 64 * 1024
 and accepts more only after it has sent a third of that. A legitimate client that reads 64 KiB/s
 would then appear stalled for 20 s."""
 
+HALF_CLOSED_S = 5.0
+"""How long a read goes on after its client has stopped sending. Until the node writes, it cannot
+tell a client that has left from one that has only closed its own direction."""
+
 RELAYED = "relayed"
 """Set in a request's ``state`` when this node only forwards the request to another node."""
 
@@ -236,15 +240,22 @@ class Connection(HttpToolsProtocol):
 
     def eof_received(self) -> bool | None:  # type: ignore[override]
         """Keeps a half-closed connection open to send the response, unless the request is
-        incomplete or came from a browser."""
+        incomplete, or is a read by a browser or a peer. Those never half-close, so they have
+        left."""
         self.transport.end_of_input()
         if self._phase is not ConnectionPhase.ANSWER:
             return None
         scope = self.cycle.scope
-        if scope["method"] == "GET" and _accepts_html(scope):
-            return None
+        if scope["method"] == "GET":
+            if _accepts_html(scope) or scope["path"].startswith(_FORWARDED):
+                return None
+            self.loop.call_later(HALF_CLOSED_S, self._close_if_unanswered)
         self.cycle.keep_alive = False
         return True
+
+    def _close_if_unanswered(self) -> None:
+        if not self.cycle.response_started and not self.transport.is_closing():
+            self.transport.close()
 
     def pause_writing(self) -> None:
         super().pause_writing()

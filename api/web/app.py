@@ -22,8 +22,10 @@ from api.web import addresses, authorization, error_pages, go_import, sign_in, s
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.statuses import with_statuses
+from api.web.streaming import PageStream
 from node.config import Config
 from node.facade import Service
+from node.ports.errors import Busy
 from node.service.routing import Elsewhere
 from node.workers.pool import Workers
 
@@ -65,19 +67,38 @@ class Web:
         await asyncio.shield(self._ready)
 
         req = PageRequest(Request(scope, receive), self._service, self._config, self.workers)
+        stream = PageStream(req, send)
+        if req.request.method == "GET":
+            req.show_preview = stream.show
         try:
-            answer = await self._answer(req)
-        except (ClientDisconnect, Elsewhere):
-            raise
-        except Exception as error:
-            answer = error_pages.page(req, error)
+            answer = await self._answer_or_error(req, stream)
+        finally:
+            await stream.close()
 
+        if stream.has_begun:
+            assert isinstance(answer, Page), "a handler that shows a preview returns a page"
+            return await stream.finish(answer)
         if isinstance(answer, Page):
             answer = await framed(req, answer)
             if req.stale_cookie:
                 # Omit the expiry date, so that all 404s stay identical.
                 answer.set_cookie(sign_in.COOKIE, max_age=0, path=req.root or "/", httponly=True)
         await answer(scope, receive, send)
+
+    async def _answer_or_error(self, req: PageRequest, stream: PageStream) -> Page | ASGIApp:
+        try:
+            answer = await self._answer(req)
+        except ClientDisconnect:
+            raise
+        except Exception as error:
+            await stream.stop()
+            if not isinstance(error, Elsewhere):
+                return error_pages.page(req, error)
+            if not stream.has_begun:
+                raise
+            return error_pages.page(req, Busy("the repository has moved to another node"))
+        await stream.stop()
+        return answer
 
     async def _answer(self, req: PageRequest) -> Page | ASGIApp:
         scope = req.request.scope

@@ -22,6 +22,7 @@ from api.web.revisions import (
 )
 from node.access.rules import Right
 from node.ports.errors import FetchFailed
+from node.workers.charsets import visible
 from node.workers.html.job import PageJob, PageResult
 from node.workers.jobs import Job, R
 from node.workers.links import fits
@@ -100,28 +101,33 @@ async def commit(req: PageRequest) -> Page:
     tag_oid = tag_object(req.register, rev)
     version = req.register.position.version
     options = _diff_options(req)
-    result = await run_page(req, "commit", rev, tag_oid=tag_oid, version=version, **options)
-    return _page(result, "log")
+    return await _streamed(req, "log", "commit", rev, tag_oid=tag_oid, version=version, **options)
 
 
 async def compare(req: PageRequest) -> Page:
     base = rev_of(req.register, req.parts["base"] or "HEAD")
     rev = rev_of(req.register, req.parts["rev"] or "HEAD")
     options = _diff_options(req)
-    result = await run_page(req, "compare", rev, base=base.word, base_oid=base.oid, **options)
-    return _page(result, "refs")
+    return await _streamed(
+        req, "refs", "compare", rev, base=base.word, base_oid=base.oid, **options
+    )
 
 
 async def refs(req: PageRequest) -> Page:
     rev = Rev(req.register.head, rev_of(req.register, "HEAD").oid)
     page = req.number("page", 1, PAGES_MAX)
     version = req.register.position.version
-    result = await run_page(req, "refs", rev, version=version, page=page, query=_search_text(req))
-    return _page(result, "refs")
+    query = _search_text(req)
+    return await _streamed(req, "refs", "refs", rev, version=version, page=page, query=query)
 
 
 async def run_page(
-    req: PageRequest, kind: str, rev: Rev, path: str = "", **options: Any
+    req: PageRequest,
+    kind: str,
+    rev: Rev,
+    path: str = "",
+    on_slow: Callable[[PageResult | None], object] = lambda preview: None,
+    **options: Any,
 ) -> PageResult:
     job_of = partial(
         PageJob,
@@ -131,7 +137,7 @@ async def run_page(
         own_urls=_own_urls(req),
         **options,
     )
-    return await run_job(req, job_of, rev, path)
+    return await run_job(req, job_of, rev, path, on_slow)
 
 
 def _own_urls(req: PageRequest) -> tuple[str, ...]:
@@ -144,7 +150,13 @@ def _own_urls(req: PageRequest) -> tuple[str, ...]:
     )
 
 
-async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, path: str) -> R:
+async def run_job(
+    req: PageRequest,
+    job_of: Callable[..., Job[R]],
+    rev: Rev,
+    path: str,
+    on_slow: Callable[[R | None], object] = lambda preview: None,
+) -> R:
     """Runs a job for this repository in a worker process.
     Raises ``Busy``, ``ReadRefused``, ``FetchFailed``."""
     contents = req.service.contents
@@ -153,7 +165,7 @@ async def run_job(req: PageRequest, job_of: Callable[..., Job[R]], rev: Rev, pat
     job = job_of(str(folder.path), folder.copy, rev.word, rev.oid, path)
     client = req.client if req.signed_in else None
     async with while_connected(req.request.receive):
-        result = await req.workers.run(job, client, req.spent)
+        result = await req.workers.run(job, client, req.spent, on_slow)
     await contents.check(register)
     if result.unreadable:
         contents.doubt(register, result.unreadable)
@@ -170,8 +182,34 @@ def _diff_options(req: PageRequest) -> dict[str, Any]:
     return {"ignore_spaces": req.query("w") == "1", "file": req.number("file", 0, PAGES_MAX)}
 
 
-def _page(result: PageResult, tab: str) -> Page:
-    return Page(result.title, result.html, result.status, tab)
+async def _streamed(
+    req: PageRequest,
+    tab: str,
+    kind: str,
+    rev: Rev,
+    path: str = "",
+    add_bar: Callable[[Page, PageResult], object] = lambda page, result: None,
+    **options: Any,
+) -> Page:
+    """Renders a page, and shows a preview while it is slow."""
+
+    def page_of(result: PageResult, note: bytes = b"") -> Page:
+        page = Page(result.title, note + result.html, result.status, tab)
+        add_bar(page, result)
+        return page
+
+    def preview_of(result: PageResult | None) -> Page:
+        message = "Searching…" if kind == "find" else "Reading the history…"
+        if result is None:
+            message = "Waiting for other slow requests…"
+        page = page_of(result or PageResult(), req.render("working.html", message=message))
+        page.title = page.title or visible(path)
+        return page
+
+    def on_slow(result: PageResult | None) -> None:
+        req.show_preview(partial(preview_of, result))
+
+    return page_of(await run_page(req, kind, rev, path, on_slow, **options))
 
 
 async def _with_bar(
@@ -183,29 +221,33 @@ async def _with_bar(
     The menu links to the same path on other branches, where it may not exist. ``or=top`` then
     redirects to the root directory.
     """
-    result = await run_page(req, kind, rev, path, **options)
-    page = _page(result, "log" if kind == "log" else "files")
     links = req.links.at(rev.word)
     if req.query("or") == "top" and rev.oid:
+        result = await run_page(req, kind, rev, path, **options)
         url = links.to("files") if result.status == 404 else links.to(kind, path)
         return RedirectResponse(url, 302)
 
-    page.rev = rev.word if result.commit and rev != rev_of(req.register, "HEAD") else ""
     missing_count = 0
     if front:
         missing = await req.service.missing_files.of(req.register, MISSING_WAIT_S)
         missing_count = len(missing.files)
-    bar = req.render(
-        "bar.html",
-        kind=kind,
-        links=links,
-        path=path,
-        result=result,
-        known=bool(rev.oid),
-        front=front,
-        missing=missing_count,
-        branches=branches(req.register),
-    )
-    page.html = bar + result.html
-    page.title = "" if front else result.title
-    return page
+
+    def add_bar(page: Page, result: PageResult) -> None:
+        bar = req.render(
+            "bar.html",
+            kind=kind,
+            links=links,
+            path=path,
+            result=result,
+            known=bool(rev.oid),
+            front=front,
+            missing=missing_count,
+            branches=branches(req.register),
+        )
+        page.html = bar + page.html
+        page.title = "" if front else result.title
+        is_found = result.commit or (result.status == 200 and not result.html)
+        page.rev = rev.word if is_found and rev != rev_of(req.register, "HEAD") else ""
+
+    tab = "log" if kind == "log" else "files"
+    return await _streamed(req, tab, kind, rev, path, add_bar, **options)

@@ -44,6 +44,12 @@ GUARDS = {
     "cache-control": REVALIDATE,
 }
 
+PAGE_HEADERS = {
+    **GUARDS,
+    "content-security-policy": POLICY,
+    "vary": "Accept, Accept-Encoding, Cookie",
+}
+
 GZIP_EFFORT = 3
 KEPT_BYTES = range(64 * 1024, 1024**2)
 """Page bodies in this size range are cached.
@@ -57,26 +63,31 @@ A repository whose voters do not answer gets no such label."""
 
 
 async def framed(req: PageRequest, page: Page) -> Response:
-    labels: list[str] = []
-    if req.found:
-        [labels] = await labels_of(req, [req.name])
-    frame = req.render("frame.html", page=page, labels=labels, address=static.address, Right=Right)
-    before, _, after = frame.rpartition(b"<!-- middle -->")
+    before, after = await frame_of(req, page)
     parts = before, page.html, after
     if len(page.html) > THREAD_ABOVE_BYTES:
         return await asyncio.to_thread(_answer, req.request, page, parts)
     return _answer(req.request, page, parts)
 
 
+async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
+    """Returns the layout before and after the page's body."""
+    labels: list[str] = []
+    if req.found:
+        [labels] = await labels_of(req, [req.name])
+    frame = req.render("frame.html", page=page, labels=labels, address=static.address, Right=Right)
+    before, _, after = frame.rpartition(b"<!-- middle -->")
+    return before, after
+
+
+def accepts_gzip(request: Request) -> bool:
+    return "gzip" in request.headers.get("accept-encoding", "")
+
+
 def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
     now_s = time.time()
     before, middle, after = (with_times(part, now_s) for part in parts)
-    headers = {
-        **GUARDS,
-        "content-security-policy": POLICY,
-        "vary": "Accept, Accept-Encoding, Cookie",
-        **page.headers,
-    }
+    headers = PAGE_HEADERS | page.headers
     if page.secret:
         headers["cache-control"] = "no-store"
         return Response(before + middle + after, page.status, headers, "text/html")
@@ -84,7 +95,7 @@ def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
         headers["etag"] = etag_of(before + digest(middle) + after)
         if is_cached(request, headers["etag"]):
             return Response(None, 304, headers)
-    if "gzip" in request.headers.get("accept-encoding", ""):
+    if accepts_gzip(request):
         headers["content-encoding"] = "gzip"
         return Response(gzipped(before, middle, after), page.status, headers, "text/html")
     return Response(before + middle + after, page.status, headers, "text/html")

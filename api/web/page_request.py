@@ -1,6 +1,6 @@
 """An authorized request to the web UI, and the results that its handler can return."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache
 from pathlib import Path
@@ -100,6 +100,8 @@ class PageRequest:
     """Whether ``found`` may be stale, because no majority has confirmed it."""
     notes: list[str] = field(default_factory=list)
     """What a form's change has meant for a wiki."""
+    show_preview: Callable[[Callable[[], Page]], None] = lambda preview: None
+    """Sends what a slow page has so far (``streaming.py``)."""
 
     @property
     def register(self) -> Register:

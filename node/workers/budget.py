@@ -13,11 +13,12 @@ import threading
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 
 from node.workers.jobs import GIT_S, SLOW_S, Limits, Result
 
-WALK_NICE = 15
-"""The priority of a slow walk, which is below that of votes, fetches and quick requests."""
+SLOW_NICE = 15
+"""The priority of a slow git process, which is below that of votes, fetches and quick requests."""
 RESERVE_S = 0.5
 """The CPU time that a git process must leave for the rest of the job."""
 
@@ -39,7 +40,6 @@ class Budget:
         self._walking = False
         self._walked_s = 0.0
         self._walked_cpu_s = 0.0
-        self._walkers: set[int] = set()
 
     @property
     def left_s(self) -> float:
@@ -85,45 +85,50 @@ class Budget:
         began_at = time.monotonic()
         cpu_before_s = _cpu_s()
         alarm_s, _ = signal.setitimer(signal.ITIMER_VIRTUAL, 0)
-        timer = threading.Timer(SLOW_S - self._walked_s, self._on_slow)
-        timer.start()
         self._walking = True
         try:
-            yield
+            with _after(SLOW_S - self._walked_s, self._on_slow):
+                yield
         finally:
-            timer.cancel()
-            timer.join()
             self._walking = False
-            self._walkers.clear()
             self._walked_s += time.monotonic() - began_at
             self._walked_cpu_s += _cpu_s() - cpu_before_s
             signal.setitimer(signal.ITIMER_VIRTUAL, alarm_s)
 
-    def limit(self, pid: int) -> float:
-        """Sets the limits of a git process that has just started, and returns its time."""
+    @contextmanager
+    def running(self, pid: int) -> Iterator[float]:
+        """Limits a git process that has just started, and yields the time that it may take."""
+        if not self.limits.signed_in:
+            yield self.work_left_s
+            return
+        with _after(SLOW_S, partial(_lower_priority, pid)):
+            yield self._limit(pid)
+
+    def _limit(self, pid: int) -> float:
         if self._walking:
-            self._walkers.add(pid)
-            if self._announced:
-                _lower_priority(pid)
             _set_limit(pid, resource.RLIMIT_DATA, self.limits.walk_bytes)
             return self.left_s
         left_s = self.work_left_s
-        if not self.limits.signed_in or left_s <= 0:
-            return left_s
-        is_limited = _set_limit(pid, resource.RLIMIT_CPU, max(1, round(left_s - RESERVE_S)))
+        cpu_s = max(1, round(left_s - RESERVE_S))
+        is_limited = left_s > 0 and _set_limit(pid, resource.RLIMIT_CPU, cpu_s)
         return self.left_s if is_limited else left_s
 
     def _on_slow(self) -> None:
-        announced = self._announced
-        self._announced = True
-        for pid in list(self._walkers):
-            _lower_priority(pid)
-        if not announced:
+        if not self._announced:
+            self._announced = True
             self._announce(self.preview() if self.preview else None)
 
-    def forget(self, pid: int) -> None:
-        """Call this before waiting for a process, because its ID may then be used again."""
-        self._walkers.discard(pid)
+
+@contextmanager
+def _after(delay_s: float, call: Callable[[], object]) -> Iterator[None]:
+    """Calls the function in another thread if the block takes longer than ``delay_s``."""
+    timer = threading.Timer(delay_s, call)
+    timer.start()
+    try:
+        yield
+    finally:
+        timer.cancel()
+        timer.join()
 
 
 def _cpu_s() -> float:
@@ -148,6 +153,6 @@ def _set_limit(pid: int, kind: int, soft: int) -> bool:
 def _lower_priority(pid: int) -> None:
     """On Linux, each thread has its own priority."""
     with suppress(OSError):
-        os.setpriority(os.PRIO_PROCESS, pid, max(os.nice(0), WALK_NICE))
+        os.setpriority(os.PRIO_PROCESS, pid, max(os.nice(0), SLOW_NICE))
         for thread in os.listdir(f"/proc/{pid}/task"):
-            os.setpriority(os.PRIO_PROCESS, int(thread), max(os.nice(0), WALK_NICE))
+            os.setpriority(os.PRIO_PROCESS, int(thread), max(os.nice(0), SLOW_NICE))

@@ -235,9 +235,9 @@ class Git:
             self._start(words, errors.fileno()) as git,
         ):
             try:
-                yield git, self.budget.limit(git.pid)
+                with self.budget.running(git.pid) as left_s:
+                    yield git, left_s
             finally:
-                self.budget.forget(git.pid)
                 git.kill()
 
     def _start(self, words: tuple[str, ...], errors: int) -> "subprocess.Popen[bytes]":

@@ -247,9 +247,12 @@ async def _result_of(
         slot.record_quick_walk()
         return result
     on_slow(result)
-    if not slot.leave_quick_lane():
-        raise _NoRoom
-    return await read()
+    try:
+        # On a busy machine, a job that seems slow may be about to finish.
+        async with asyncio.timeout(None if slot.leave_quick_lane() else QUICK_S):
+            return await read()
+    except TimeoutError:
+        raise _NoRoom from None
 
 
 def _weight(job: Job[Any], result: Result) -> int:

@@ -2,7 +2,10 @@
 
 import os
 import resource
+import select
+import signal
 import sys
+import threading
 import traceback
 from contextlib import suppress
 from pathlib import Path
@@ -43,6 +46,7 @@ def main() -> None:
     with suppress(OSError):  # if memory runs out, the kernel kills a worker rather than the node
         Path("/proc/self/oom_score_adj").write_text("1000")
 
+    threading.Thread(target=_end_with_node, daemon=True).start()
     _send(Result())  # tells the pool that this worker is ready
     while frame := _receive():
         budget = Budget(msgspec.msgpack.decode(frame, type=Limits), _announce)
@@ -51,6 +55,14 @@ def main() -> None:
             result = run(job, budget)
         result.worked_s = budget.worked_s
         _send(result)
+
+
+def _end_with_node() -> None:
+    """Kills this worker and its git processes when its input is closed, even during a long job."""
+    hang_up = select.poll()
+    hang_up.register(sys.stdin, select.POLLHUP)
+    hang_up.poll()
+    os.killpg(os.getpid(), signal.SIGKILL)
 
 
 def _announce(preview: Result | None) -> None:

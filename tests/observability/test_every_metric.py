@@ -34,6 +34,9 @@ ELSEWHERE = {
         certificate_end_timestamp_seconds disk_failed doubt_seconds gate_refused_total \
 gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
+    "tests/cluster/operations/test_slots.py": (
+        "slot_wait_seconds_total capacity_cores capacity_memory_bytes"
+    ),
     "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/cluster/operations/test_setup.py": "backup_age_seconds",

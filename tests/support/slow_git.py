@@ -35,6 +35,9 @@ class SlowGit:
         for file in self._folder.glob("*-*"):
             file.unlink()
 
+    def forget(self) -> None:
+        (self._folder / "calls").write_text("")
+
     @property
     def held(self) -> list[int]:
         """The IDs of all processes that were held."""

@@ -13,6 +13,10 @@ async function load(address, signal) {
   }
 }
 
+// ---- a slow page arrives after its previews, which the stylesheet has already hidden.
+
+all("main > .pending:not(:last-child)").forEach((preview) => preview.remove());
+
 // ---- copying. Browsers give scripts the clipboard only over TLS or on localhost.
 
 function offerCopying(root = document) {
@@ -136,7 +140,7 @@ if (find) {
   });
 }
 
-// ---- in a very long history, each request finds more of a folder's last commits.
+// ---- in a very long history, each request of an anonymous visitor finds more of a folder's last commits.
 
 async function finishFolder() {
   for (let round = 0; round < 20 && one("#unfinished"); round++) {

@@ -12,7 +12,7 @@ from node.command.options import NodeUrl, RepoName
 from node.command.output import Output
 from node.common.text.printable import printable
 
-SEARCH_S = 40.0
+SEARCH_S = 600.0
 """The search timeout.
 It must exceed the node's own timeouts for getting a worker and for running git."""
 

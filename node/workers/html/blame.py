@@ -11,7 +11,7 @@ from node.workers.charsets import decode, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
 from node.workers.html.formatting import render
-from node.workers.html.highlighting import file_lines
+from node.workers.html.highlighting import file_lines, plain_lines
 from node.workers.html.job import PageJob, PageResult
 
 RESERVE_S = 0.7
@@ -37,6 +37,15 @@ def show(git: Git, job: PageJob) -> PageResult:
         raise Absent("Blame is only available for text files.")
     if is_too_long(entry, content):
         raise TooMuch
+    title = visible(f"Blame of {job.path} at {job.rev}")
+
+    def preview() -> PageResult:
+        lines = plain_lines(decode(content))
+        html = render("blame.html", job, runs=[Run(None, 1, lines)], command="")
+        facts = facts_of(entry, content, len(lines))
+        return PageResult(title, html, commit=commit, is_file=True, facts=facts)
+
+    git.budget.preview = preview
     output, complete = git.limited_output(
         "blame",
         "--incremental",
@@ -55,7 +64,6 @@ def show(git: Git, job: PageJob) -> PageResult:
         runs.append(Run(by, at + 1, lines[at : at + count]))
         at += count
     html = render("blame.html", job, runs=runs, command="" if complete else git.advice)
-    title = visible(f"Blame of {job.path} at {job.rev}")
     facts = facts_of(entry, content, len(lines))
     return PageResult(
         title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts

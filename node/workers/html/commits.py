@@ -2,6 +2,7 @@
 
 import re
 import shlex
+from functools import partial
 
 from node.workers.charsets import decode, visible
 from node.workers.comparison import Comparison
@@ -19,7 +20,8 @@ LONG_SUBJECT = 200
 """A subject of this length may have been truncated: git cuts at 400 columns, and a character can be
 two columns wide."""
 CONTAINS_S = 0.1
-"""How long git may search for the branches and tags that contain a commit."""
+"""How long git may search for the branches and tags that contain a commit, for an anonymous
+caller."""
 
 TAG_BYTES_MAX = 1024**2
 NESTED_MAX = 4
@@ -37,6 +39,8 @@ def log(git: Git, job: PageJob) -> PageResult:
     commit = git.commit_id(job.oid, job.rev)
     plain = not job.path or is_plain(job.path)
     skipped = (job.page - 1) * SHOWN
+    title = f"Commits of {job.path} at {job.rev}" if job.path else f"Commits of {job.rev}"
+    git.budget.preview = lambda: PageResult(visible(title), commit=commit)
     history = History()
     if job.path and plain and any(entry.is_file for entry in git.entries(commit, *where)):
         git.advise("log", "--follow", job.rev, *where)
@@ -58,7 +62,6 @@ def log(git: Git, job: PageJob) -> PageResult:
         history=history,
         command=git.advice,
     )
-    title = f"Commits of {job.path} at {job.rev}" if job.path else f"Commits of {job.rev}"
     return PageResult(visible(title), html, commit=commit, hurried=history.hurried)
 
 
@@ -86,29 +89,32 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     parent = commit.parents[0] if commit.parents else empty_tree
     diff = diffs.between(git, job, parent, commit.oid)
 
-    try:
-        having = refs_containing(git, commit.oid, CONTAINS_S)
-    except TooMuch:
-        having = None
-
-    html = render(
+    title = visible(commit.subject[:100])
+    rendered = partial(
+        render,
         "commit.html",
         job,
         commit=commit,
         body=decode(body).strip(),
         whole=whole,
         diff=diff,
-        having=having,
         new=commit.oid,
     )
+    git.budget.preview = lambda: PageResult(title, rendered(having=None), commit=commit.oid)
+    try:
+        having = refs_containing(git, commit.oid, git.budget.for_walk(CONTAINS_S))
+    except TooMuch:
+        having = None
     hurried = diff.hurried or having is None
-    return PageResult(visible(commit.subject[:100]), html, commit=commit.oid, hurried=hurried)
+    return PageResult(title, rendered(having=having), commit=commit.oid, hurried=hurried)
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
     git.advise("diff", f"{job.base}...{job.rev}")
     base = git.commit_id(job.base_oid, job.base)
     topic = git.commit_id(job.oid, job.rev)
+    title = visible(f"{job.rev} compared with {job.base}")
+    git.budget.preview = lambda: PageResult(title, commit=topic)
     compared = Comparison.of(git, base, topic)
     commits = git.commits(f"-n{SHOWN}", *compared.only_in_head) if compared.ahead else []
     has_diff = bool(compared.fork and compared.ahead)
@@ -138,7 +144,7 @@ def compare(git: Git, job: PageJob) -> PageResult:
         merge=merge,
     )
     return PageResult(
-        visible(f"{job.rev} compared with {job.base}"),
+        title,
         html,
         commit=topic,
         hurried=diff.hurried if diff else has_diff,

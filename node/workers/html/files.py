@@ -2,9 +2,11 @@
 
 import re
 from dataclasses import dataclass
+from functools import partial
 from pathlib import PurePosixPath
 
 from markupsafe import Markup
+from msgspec.structs import replace
 
 from node.workers.charsets import (
     SNIFF_BYTES,
@@ -117,20 +119,21 @@ def _folder(git: Git, job: PageJob, result: PageResult) -> None:
     prose = _render_readme(git, job, readme, result) if readme else None
     linked = submodules.linked(git, job, shown)
     names = {entry.name for entry in shown}
-    commits = last_commits(git, job, result.commit, names) if result.commit else {}
-    result.unfinished = bool(result.commit and names - commits.keys())
-    result.html = render(
+    rendered = partial(
+        render,
         "folder.html",
         job,
         entries=shown,
         left_out=len(entries) - len(shown),
-        commits=commits,
         submodules=linked,
-        unfinished=result.unfinished,
         readme=readme,
         prose=prose,
         truncated=readme and readme.size > README_BYTES_MAX,
     )
+    git.budget.preview = lambda: replace(result, html=rendered(commits={}, unfinished=False))
+    commits = last_commits(git, job, result.commit, names) if result.commit else {}
+    result.unfinished = bool(result.commit and names - commits.keys())
+    result.html = rendered(commits=commits, unfinished=result.unfinished)
 
 
 def _render_readme(git: Git, job: PageJob, entry: Entry, result: PageResult) -> Markup | None:

@@ -80,6 +80,11 @@ def file_lines(text: str, name: str, left_s: float) -> tuple[list[Markup], bool]
     return _lines([("", text)]), False
 
 
+def plain_lines(text: str) -> list[Markup]:
+    """Returns the file's lines as HTML, without colours."""
+    return _lines([("", _shown(text))])
+
+
 def line_tokens(text: str, name: str, count: int) -> list[Tokens]:
     """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown.
     The caller limits the time."""

@@ -1,6 +1,7 @@
 """Searches file names, and then file contents."""
 
 import re
+from functools import partial
 from itertools import groupby
 from operator import itemgetter
 
@@ -36,6 +37,16 @@ def show(git: Git, job: PageJob) -> PageResult:
         "ls-tree", "-r", "-z", "--name-only", top, *where, bytes_max=NAMES_BYTES_MAX
     )
     names = _names(text_of(listing).split("\0")[:-1], job.query)
+    title = visible(f"Find {job.query}".strip())
+    rendered = partial(
+        render, "find.html", job, is_rendered=is_rendered, names=names[:NAMES_MAX], count=len(names)
+    )
+
+    def preview() -> PageResult:
+        html = rendered(oids={}, files=[], complete=True, searching=True)
+        return PageResult(title, html, commit=commit)
+
+    git.budget.preview = preview
     matches = list[Match]()
     complete = True
     if job.query and not job.names_only:
@@ -51,19 +62,8 @@ def show(git: Git, job: PageJob) -> PageResult:
         if odd
         else {}
     )
-    html = render(
-        "find.html",
-        job,
-        oids=oids,
-        is_rendered=is_rendered,
-        names=names[:NAMES_MAX],
-        count=len(names),
-        files=files,
-        complete=complete and all_shown,
-    )
-    return PageResult(
-        visible(f"Find {job.query}".strip()), html, commit=commit, hurried=not complete
-    )
+    html = rendered(oids=oids, files=files, complete=complete and all_shown, searching=False)
+    return PageResult(title, html, commit=commit, hurried=not complete)
 
 
 def _names(paths: list[str], query: str) -> list[str]:

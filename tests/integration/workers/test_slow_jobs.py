@@ -10,8 +10,9 @@ from msgspec.structs import replace
 from node.common.platform.capacity import GIB, Capacity
 from node.ports.errors import Busy
 from node.workers import pool
-from node.workers.budget import WALK_NICE
+from node.workers.budget import SLOW_NICE
 from node.workers.html.job import PageJob
+from node.workers.jobs import Limits, framed
 from node.workers.objects.calls import Search
 from tests.support.in_process.git_node import git
 from tests.support.processes import is_alive
@@ -80,7 +81,7 @@ async def test_a_quick_job_passes_24_slow_ones_of_the_same_account(workers, slow
     assert (await workers.run(replace(blame, kind="files"), "ada")).status == 200
     assert (await workers.run(replace(blame, kind="log"), "ada")).status == 200
     held = [psutil.Process(pid) for pid in slow.held]
-    nice = max(os.nice(0), WALK_NICE)
+    nice = max(os.nice(0), SLOW_NICE)
     await until(lambda: all(each.nice() == nice for each in held), every_s=0.05)
     assert {each.rlimit(psutil.RLIMIT_DATA)[0] for each in held} == {GIB}
     slow.release()
@@ -95,7 +96,7 @@ async def test_a_slow_job_starts_again_only_if_the_long_lane_overflows(workers, 
     crowd = start(workers, replace(blame, kind="refs"), 5)
     await until(lambda: workers.lanes.long.load.waiting == 1, every_s=0.05)
     assert workers.lanes.long.load.running == 4
-    assert (await workers.run(blame, "ada")).status == 200
+    assert (await workers.run(replace(blame, kind="blob"), "ada")).size_bytes == 5
     slow.release()
     assert {each.status for each in await crowd} == {200}
 
@@ -145,3 +146,13 @@ async def test_cancelling_a_job_ends_its_git_process(workers, slow, blame):
     job.cancel()
     await until(lambda: not is_alive(slow.held[0]), every_s=0.05)
     assert workers.lanes.load.running == 0
+
+
+async def test_a_worker_and_its_git_process_end_with_the_node(workers, slow, blame):
+    process = await workers._acquire_process()
+    slow.hold("blame")
+    process.stdin.write(framed(Limits(wall_s=300, signed_in=True)) + framed(blame))
+    await until(lambda: slow.held, every_s=0.05)
+    process.stdin.close()
+    await until(lambda: not is_alive(slow.held[0]), every_s=0.05)
+    await process.communicate()
