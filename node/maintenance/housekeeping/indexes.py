@@ -32,10 +32,8 @@ log = structlog.get_logger()
 
 
 class Index(Enum):
-    """The values are the log events for a success and a failure."""
-
-    BITMAP = "bitmap made", "bitmap not made"
-    GRAPH = "commit-graph made", "commit-graph not made"
+    BITMAP = "bitmap"
+    GRAPH = "commit-graph"
 
 
 class Indexes:
@@ -117,7 +115,6 @@ class Indexes:
         repacker = self._store.repacker
         assert repacker is not None
         key = (register.repository, index)
-        made, not_made = index.value
         began_at = self._env.clock.now()
         try:
             if index is Index.BITMAP:
@@ -129,11 +126,19 @@ class Indexes:
             _, last_s = self._failed.get(key, (0.0, 0.0))
             pause_s = RETRY.after(last_s)
             self._failed[key] = self._env.clock.now() + pause_s, pause_s
-            log.warning(not_made, repository=register.repository, reason=str(error))
+            if index is Index.BITMAP:
+                log.warning("bitmap not made", repository=register.repository, reason=str(error))
+            else:
+                log.warning(
+                    "commit-graph not made", repository=register.repository, reason=str(error)
+                )
         else:
             self._failed.pop(key, None)
             spent_ms = round((self._env.clock.now() - began_at) * 1000)
-            log.info(made, repository=register.repository, ms=spent_ms)
+            if index is Index.BITMAP:
+                log.info("bitmap made", repository=register.repository, ms=spent_ms)
+            else:
+                log.info("commit-graph made", repository=register.repository, ms=spent_ms)
 
     async def _bitmap_is_due(self, register: Register, total_bytes: int) -> bool:
         """Whether the bitmap is missing, refers to a replaced pack, or covers too few objects."""
