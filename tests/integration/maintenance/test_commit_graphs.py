@@ -57,7 +57,8 @@ def listed(folder: Path) -> list[str]:
 
 
 def forge(folder: Path, child: Thing, parent: Thing | None) -> None:
-    """Gives a commit of the newest layer another first parent, and corrects the checksums."""
+    """Gives a commit of the newest layer another first parent, and corrects the checksums.
+    It must not be a tip, which git often reads without the graph."""
     layer = layers_of(folder)[-1]
     content = bytearray(layer.read_bytes()[:-20])
     entry_at = chunk_offsets(content)[b"CDAT"] + 36 * listed_in(content).index(child.oid)
@@ -91,6 +92,10 @@ def garble_the_chain(folder: Path) -> None:
 def run_another_program(folder: Path) -> None:
     git("-C", folder, "commit-graph", "write", "--reachable")
     assert (folder / SINGLE_FILE).exists()
+
+
+async def failing(*_: object, anew: bool) -> None:
+    raise PackRefused("out of memory")
 
 
 async def logged(cluster: InProcessCluster, tip: Thing, *, with_graph: bool) -> int:
@@ -142,9 +147,6 @@ async def test_a_repack_keeps_the_graph(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("builds", [True, False], ids=["rebuilt", "build fails"])
 async def test_the_graph_lists_no_commit_that_was_collected(tmp_path: Path, builds: bool) -> None:
-    async def failing(*_: object, anew: bool) -> None:
-        raise PackRefused("out of memory")
-
     async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
         await grown(cluster, None, 300)
         gone = history(50, b"gone")
@@ -177,10 +179,12 @@ async def test_a_damaged_graph_is_not_read_and_the_scrub_replaces_it(tmp_path, d
 
 async def test_the_scrub_finds_a_forged_graph(tmp_path: Path) -> None:
     async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
-        tip = await grown(cluster, None, 300)
+        things = history(300)
+        tip = things[-1]
+        await push(cluster, A, MAIN, None, things)
         folder = await covered(cluster, 1)
-        forge(folder, tip, None)
-        assert await logged(cluster, tip, with_graph=True) == 1
+        forge(folder, things[-4], None)
+        assert await logged(cluster, tip, with_graph=True) == 2
         assert await logged(cluster, tip, with_graph=False) == 300
         report = await cluster[A].runtime.integrity.repair(NAME.key)
         assert report.found == ("commit-graph: it does not agree with the commits",)
@@ -240,7 +244,7 @@ async def test_a_forged_graph_does_not_allow_a_force_push(tmp_path: Path) -> Non
         ]
         await push_to(service, NAME, creations, pack_of(*main, *other), by=bob)
         folder = await graphed(cluster)
-        forge(folder, other[-4], main[-1])  # git reads a tip itself
+        forge(folder, other[-4], main[-1])
         git("-C", folder, "merge-base", "--is-ancestor", main[-1].oid, other[-1].oid)
 
         above = history(1, b"above", other[-1])
@@ -253,13 +257,14 @@ async def test_a_forged_graph_does_not_allow_a_force_push(tmp_path: Path) -> Non
 async def test_a_forged_graph_does_not_make_an_unreachable_commit_fetchable(tmp_path: Path) -> None:
     """Protocol v0 serves only what the refs reach."""
     async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
-        tip = await grown(cluster, None, 150)
+        main = history(150)
+        await push(cluster, A, MAIN, None, main)
         gone = history(100, b"gone")
         await push(cluster, A, "refs/heads/gone", None, gone)
         folder = await covered(cluster, 2)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await (await cluster[A].replica()).write_out()
-        forge(folder, tip, gone[-1])
+        forge(folder, main[-4], gone[-1])
         assert gone[-1].oid in git("-C", folder, "rev-list", MAIN)
         request = f"0032want {gone[-1].oid}\n00000032have {gone[2].oid}\n0009done\n".encode()
         with pytest.raises(FetchRefused, match="not our ref"):
@@ -278,8 +283,18 @@ async def test_a_forged_graph_does_not_make_a_collection_drop_history(tmp_path: 
         await push(cluster, A, MAIN, first, things)
         folder = await graphed(cluster)
         forge(folder, things[-4], None)
+        repacker = cluster[A].store.repacker
+        collect = repacker.collect
+        counts = []
+
+        async def watched(*arguments):
+            counts.append(git("-C", folder, "rev-list", "--count", MAIN))
+            return await collect(*arguments)
+
+        repacker.make_graph = failing
+        repacker.collect = watched
         await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
         await until(lambda: len(list(folder.glob("objects/pack/*.pack"))) == 1, every_s=0.02)
-        assert git("-C", folder, "rev-list", "--count", MAIN) == "2\n", "the graph still lies"
+        assert set(counts) == {"2\n"}, "the graph was wrong during the collection"
         stored = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check")
         assert len(stored.splitlines()) == 900

@@ -65,7 +65,7 @@ def checked_clone(server: Server, name: RepositoryName, *options: str) -> int:
     ran = server.git("clone", "--bare", "--progress", *options, server.url(str(name)), str(clone))
     assert "missing" not in server.git("fsck", "--strict", cwd=clone).out
     stored = server.git("cat-file", "--batch-all-objects", "--batch-check", cwd=clone).out
-    walk = ("rev-list", "--objects", "--all", "--missing=allow-promisor")
+    walk = ("rev-list", "--objects", "--all", "--missing=allow-any")
     reached = server.git(*walk, cwd=clone).out
     assert {line[:40] for line in stored.splitlines()} == {it[:40] for it in reached.splitlines()}
     return int(re.findall(r"pack-reused (\d+)", ran.err)[0])

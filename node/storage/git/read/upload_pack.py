@@ -54,7 +54,7 @@ _REASON = re.compile(rb"([0-9a-f]{4})(?:ERR |\x03)")
 
 DIED = 128
 _OURS = re.compile(
-    r"error: (?!object \w+ is a )"
+    r"error: (?!object \w+ is a |git upload-pack: not our ref )"
     r"|fatal: (Out of memory|mmap failed|git upload-pack: unable to fork)"
 )
 """Matches git errors that the client did not cause.
