@@ -19,7 +19,8 @@ EXCEPTIONS = {
         "node/telemetry/readings.py api/rest/operations/health.py"
     ),
     "display only": (
-        "api/server/server.py api/web/frame.py broker/codec.py node/common/logs.py "
+        "api/server/server.py api/web/frame.py api/web/streaming.py "
+        "broker/codec.py node/common/logs.py "
         "node/common/platform/machine.py node/workers/html/formatting.py "
         "node/command/audit/audit.py node/backup/backup.py node/command/doctor/machine.py "
         "node/storage/journal/tables/epochs.py"
