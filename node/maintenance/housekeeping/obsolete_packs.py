@@ -26,7 +26,7 @@ The web UI is a separate process, and enforces this limit itself."""
 BITMAP_LATER_S = 2.0
 RENEWAL_S = 30.0
 """How long collected packs may stay visible while the bitmap that covers them is renewed.
-That takes a fraction of the time of a new bitmap, during which every clone would be slow."""
+git can reuse the old bitmap only while they are, and every clone is slow without a bitmap."""
 REPOSITORIES_MAX = 4096
 SYNC_S = 10.0
 
