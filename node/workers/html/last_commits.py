@@ -27,10 +27,9 @@ WALK_S = 3.5
 """The time for the walk of an anonymous caller."""
 RESERVE_S = 0.6
 """The history walk stops this long before the page's deadline, to leave time for other work."""
-SKIP_AFTER = 100
-"""After reading this many commits, the walk skips those that left the folder unchanged."""
-SKIPS_MAX = 1024
-"""The maximum number of the folder's commits that one git process lists."""
+SKIP_AFTER = 64
+"""After following this many first parents in a row, the walk skips those that left the folder
+unchanged. Most merged branches are shorter, and are not worth a git process."""
 SINGLY_AFTER = 1000
 SINGLY_MAX = 48
 """After ``SINGLY_AFTER`` commits, git searches for each entry if at most this many remain."""
@@ -86,7 +85,8 @@ class _Walk:
         self._steps = 0
         self._next_changes: dict[str, str] = {}
         """Maps a commit to the next one among its first parents that changed the folder."""
-        self._skips = 8
+        self._depths: dict[str, int] = {}
+        """How many first parents in a row the walk has read before each queued commit."""
         self._searched = {_FOLDER}
         self._path = f"{job.path}/".lstrip("/")
         self._key = job.folder, job.copy, job.path
@@ -136,16 +136,18 @@ class _Walk:
     def _skipping_to(self, child: str, parent: str) -> str:
         """Returns the next commit that the walk must read after ``child``, beginning at ``parent``.
         All entries follow the first parent for as long as the folder is the same there."""
-        if self._steps <= SKIP_AFTER or not self._folder:
-            return parent
         _, (first, *_), _ = self._load(child)
-        if parent != first:
+        if parent != first or not self._folder:
             return parent
-        if child not in self._next_changes:
-            changes = self._listed("--first-parent", f"-n{self._skips}", parent, "--", self._folder)
+        depth = self._depths.pop(child, 0) + 1
+        if depth > SKIP_AFTER and child not in self._next_changes:
+            # The lists grow with the depth, so git does not go far beyond the end of the walk.
+            count = 4 + (depth - SKIP_AFTER) // 2
+            changes = self._listed("--first-parent", f"-n{count}", parent, "--", self._folder)
             self._next_changes |= pairwise([child, *changes])
-            self._skips = min(2 * self._skips, SKIPS_MAX)
-        return self._next_changes.pop(child, parent)
+        following = self._next_changes.pop(child, parent)
+        self._depths[following] = max(depth, self._depths.get(following, 0))
+        return following
 
     def _searches_singly(self, left: int) -> bool:
         return self._git.reads_graph and self._steps > SINGLY_AFTER and left <= SINGLY_MAX

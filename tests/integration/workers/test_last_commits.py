@@ -78,7 +78,7 @@ def test_each_folder_entry_shows_the_same_last_commit_as_git_log(history, monkey
 def test_the_results_are_the_same_if_git_takes_over_a_long_walk(
     history, monkeypatch, folder, limit, option
 ):
-    monkeypatch.setattr(module, limit, 3)
+    monkeypatch.setattr(module, limit, 1)
     job = job_for(history, folder, hash(limit))
     runner = Git(job.folder)
     with patch.object(runner, "limited_output", wraps=runner.limited_output) as ran:
