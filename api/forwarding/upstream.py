@@ -19,7 +19,7 @@ sends it.
 import asyncio
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
-from contextlib import AsyncExitStack, aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
 from http import HTTPStatus
 from typing import Any
@@ -66,12 +66,15 @@ class VoterLost(Exception):
     def __init__(self, node: NodeId, txn: TxnId) -> None:
         super().__init__(f"{node}, which stores this repository, stopped answering")
         self.txn = txn
+        self.repeated = False
+        """Whether a second voter may have acted too, in a transaction of its own."""
 
     def for_push(self, url: str) -> str:
-        return (
-            f"outcome unknown, transaction {self.txn}; see {url}/transactions/{self.txn}, "
-            f"or fetch ({self})"
-        )
+        if self.repeated:
+            advice = "another copy of this push may commit even if it is aborted, so fetch"
+        else:
+            advice = f"see {url}/transactions/{self.txn}, or fetch"
+        return f"outcome unknown, transaction {self.txn}; {advice} ({self})"
 
 
 @dataclass(slots=True)
@@ -128,21 +131,30 @@ class Upstream:
             VoterLost: the voter may have acted on the request. Also raised while the response is
                 read.
         """
-        async with AsyncExitStack() as stack:
-            attempts = await stack.enter_async_context(aclosing(self._with_retries(request)))
+        async with aclosing(self._with_retries(request)) as attempts:
+            answered = False
             try:
-                response = await stack.enter_async_context(self._first_to_accept(attempts))
-            except VoterLost as lost:
-                if not request.repeatable():
+                async with self._first_to_accept(attempts) as response:
+                    answered = True
+                    yield response
+                return
+            except VoterLost as error:
+                if answered or not request.repeatable():
                     raise
-                try:
-                    response = await stack.enter_async_context(self._first_to_accept(attempts))
-                except ReadUnavailable:
-                    raise lost from None
-                # An error status says nothing about the first copy.
-                if response.status != HTTPStatus.OK:
-                    raise
-            yield response
+                lost = error
+
+            try:
+                async with self._first_to_accept(attempts) as response:
+                    lost.repeated = True
+                    # An error status says nothing about the first copy.
+                    if response.status == HTTPStatus.OK:
+                        yield response
+                        return
+            except VoterLost:
+                lost.repeated = True
+            except ReadUnavailable:
+                pass
+            raise lost
 
     @asynccontextmanager
     async def _first_to_accept(

@@ -27,8 +27,7 @@ DELAY_S = 0.25
 KEEPALIVE_S = 15.0
 """A line break is sent this often, so that no proxy takes the response for dead."""
 
-_ID = re.compile(rb'(<[a-z][^<>]*?) id="[^"]*"')
-"""Links must lead to the complete page, so a preview has no IDs."""
+_ID = re.compile(rb'(<[a-z][^<>]*?) id="')
 
 
 class PageStream:
@@ -96,7 +95,7 @@ class PageStream:
         if not self.has_begun:
             before, self._after = await frame_of(self._req, page)
             await self._start()
-        html = await asyncio.to_thread(_ID.sub, rb"\1", page.html)
+        html = await asyncio.to_thread(without_ids, page.html)
         await self._write(b'%b<div class="pending">%b</div>' % (before, html))
 
     async def _start(self) -> None:
@@ -125,6 +124,12 @@ class PageStream:
             return html
         end = zlib.Z_FINISH if last else zlib.Z_SYNC_FLUSH
         return self._compressor.compress(html) + self._compressor.flush(end)
+
+
+def without_ids(html: bytes) -> bytes:
+    """Links must lead to the complete page, so a preview has no IDs.
+    They are only renamed: to remove a quotation mark could turn a user's text into attributes."""
+    return _ID.sub(rb'\1 data-id="', html)
 
 
 async def _wait(event: asyncio.Event, limit_s: float) -> None:

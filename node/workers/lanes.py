@@ -2,8 +2,8 @@
 
 A signed-in caller's job begins in the *quick* lane. If it turns out to be slow, it moves to the
 *long* lane while it keeps running, and its quick slot goes to the next job. The node remembers that
-this kind of walk is slow in this repository. Further jobs of the kind queue for the long lane at
-once, until one of them is quick again.
+this kind of walk is slow for this account in this repository. Its further jobs of the kind queue
+for the long lane at once, until one of them is quick again.
 
 Jobs that move may fill the long lane to twice its limit. Only beyond that is a job stopped, to
 start again when its turn comes. Anonymous callers have a lane of their own, and never leave it.
@@ -78,7 +78,7 @@ class Lanes:
             limit_s=anonymous_wait_s,
             each="node",
         )
-        self.slow_kinds = BoundedDict[RepoId, bool](KINDS_MAX)
+        self.slow_kinds = BoundedDict[tuple[str, RepoId], bool](KINDS_MAX)
         self.waited_s = dict.fromkeys(("quick", "long", "anonymous"), 0.0)
         """The total time that jobs have waited for each lane."""
 
@@ -160,7 +160,7 @@ class Slot:
 
     def _record(self, *, slow: bool) -> None:
         if self._is_predictable and self._client is not None:
-            self._lanes.slow_kinds[self._kind] = slow
+            self._lanes.slow_kinds[self._who, self._kind] = slow
 
     def release(self) -> None:
         if self._release is not None:
@@ -169,7 +169,7 @@ class Slot:
         self._is_quick = False
 
     def _is_slow(self) -> bool:
-        return bool(self._lanes.slow_kinds.get(self._kind))
+        return bool(self._lanes.slow_kinds.get((self._who, self._kind)))
 
     async def _wait(self, lane: str, key: RepoId, who: str) -> None:
         limiter: ConcurrencyLimiter = getattr(self._lanes, lane)

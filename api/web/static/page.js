@@ -143,7 +143,7 @@ if (find) {
 // ---- in a very long history, each request of an anonymous visitor finds more of a folder's last commits.
 
 async function finishFolder() {
-  for (let round = 0; round < 20 && one("#unfinished"); round++) {
+  for (let round = 0; round < 20 && one("p#unfinished"); round++) {
     const page = await load(location.pathname);
     const rows = page ? all(".files tr", page) : [];
     if (!rows.length || one(".last a", page)?.href !== one(".last a")?.href) return;

@@ -53,8 +53,9 @@ class Capacity:
 
     @property
     def walk_bytes(self) -> int:
-        """The memory of one git process that reads history for a signed-in caller."""
-        return _between(512 * MIB, self.memory_bytes // 4, 8 * GIB)
+        """The memory of one git process that reads history for a signed-in caller.
+        The long slots of the pages and of the API divide the node's memory."""
+        return _between(512 * MIB, self.memory_bytes // (2 * self.long_slots), 8 * GIB)
 
     @property
     def cache_bytes(self) -> int:

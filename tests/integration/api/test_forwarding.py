@@ -312,6 +312,16 @@ async def test_a_push_from_git_is_unknown_if_its_voter_is_lost_and_the_others_re
     assert b"\x03outcome unknown" in (await push(site, push_body("topic"))).body
 
 
+async def test_a_push_is_not_sent_to_a_third_voter_and_no_single_transaction_is_said_to_decide(
+    site,
+):
+    site.forwarded.clear()
+    for voter in site.voters[:2]:
+        site.faults[voter] = dying_after_the_body(site, voter)
+    assert b"another copy of this push may commit" in (await push(site, push_body("topic"))).body
+    assert site.forwarded == site.voters[:2]
+
+
 async def test_a_push_that_is_too_large_to_keep_is_unknown_if_its_voter_is_lost(site, monkeypatch):
     monkeypatch.setattr("api.forwarding.http.KEPT_BYTES_MAX", 100)
     first, *_ = site.voters

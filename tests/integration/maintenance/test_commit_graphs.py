@@ -254,6 +254,28 @@ async def test_a_forged_graph_does_not_allow_a_force_push(tmp_path: Path) -> Non
             assert dict(outcome.rejections) == {MAIN: "protected: force needs admin"}
 
 
+async def test_a_forged_graph_does_not_change_which_objects_a_fetch_gets(tmp_path: Path) -> None:
+    async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
+        main = history(250)
+        await push(cluster, A, MAIN, None, main)
+        folder = await covered(cluster, 1)
+        for bitmap in folder.glob("objects/pack/*.bitmap"):
+            bitmap.unlink()
+        wanted = f"0032want {main[-1].oid}\n0032have {main[2].oid}\n0009done\n"
+        request = f"0012command=fetch\n00010010no-progress\n{wanted}0000".encode()
+
+        async def objects_sent():
+            reader = cluster[A].store.reader
+            answer = await chunks_of(
+                reader.upload_pack(str(NAME), protocol="version=2", request=request)
+            )
+            return int.from_bytes(answer.partition(b"PACK")[2][4:8])
+
+        sent = await objects_sent()
+        forge(folder, main[-4], main[2])
+        assert await objects_sent() == sent > 100
+
+
 async def test_a_forged_graph_does_not_make_an_unreachable_commit_fetchable(tmp_path: Path) -> None:
     """Protocol v0 serves only what the refs reach."""
     async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:

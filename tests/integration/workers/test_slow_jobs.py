@@ -91,6 +91,15 @@ async def test_a_quick_job_passes_24_slow_ones_of_the_same_account(workers, slow
     assert workers.lanes.load.running == 0
 
 
+async def test_a_quick_job_passes_slow_ones_of_its_kind_from_another_account(workers, slow, blame):
+    slow.hold("blame")
+    crowd = start(workers, blame, 4)
+    await until(lambda: workers.lanes.long.load.waiting, every_s=0.05)
+    assert (await workers.run(replace(blame, path="absent"), "bob")).status == 404
+    slow.release()
+    await crowd
+
+
 async def test_a_slow_job_starts_again_only_if_the_long_lane_overflows(workers, slow, blame):
     slow.hold("for-each-ref")
     crowd = start(workers, replace(blame, kind="refs"), 5)

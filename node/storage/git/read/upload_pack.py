@@ -95,7 +95,7 @@ def upload_pack(
         folder = find()
         extra = {"GIT_PROTOCOL": protocol} if protocol else {}
         arguments = ["upload-pack", "--stateless-rpc", "--strict", str(folder)]
-        settings = _settings(git, folder, protocol, request)
+        settings = _settings(git, folder, request)
         spawned = git.spawn(arguments, git.environment(settings, extra), folder, nice=NICE)
         git.memory.add(spawned)
         return spawned
@@ -104,21 +104,14 @@ def upload_pack(
     return _streamed(git, spawn, request, held_s)
 
 
-def _settings(git: Git, folder: Path, protocol: str, request: bytes) -> dict[str, str]:
+def _settings(git: Git, folder: Path, request: bytes) -> dict[str, str]:
+    """The commit-graph stays off, because git decides here which objects a client gets (K5)."""
     settings = SETTINGS | {"pack.threads": str(git.limits.pack_threads)}
     if _wants_one_commit(request):
         settings |= ONE_COMMIT_SETTINGS
     if may_reuse(folder, version_of(f"git version {git.version}")):
         settings["pack.allowPackReuse"] = "true"
-    if _only_negotiates(protocol, request) and is_sound(folder):
-        settings |= GRAPH_SETTINGS
     return settings
-
-
-def _only_negotiates(protocol: str, request: bytes) -> bool:
-    """Whether git walks the history, but only to find what the client has.
-    Before protocol v2, and for a relative depth, git also decides what the refs reach."""
-    return protocol == "version=2" and b"have " in request and b"deepen" not in request
 
 
 def _wants_one_commit(request: bytes) -> bool:

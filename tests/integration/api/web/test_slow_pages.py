@@ -4,6 +4,7 @@ import asyncio
 import gzip
 import re
 import zlib
+from html.parser import HTMLParser
 
 import pytest
 
@@ -142,3 +143,12 @@ async def test_forwarded_work_ends_when_its_client_leaves(slow, tmp_path, monkey
             await writer.wait_closed()
             await until(lambda: not is_alive(slow.held[0]), every_s=0.05)
         assert len(here.forwarded) == 3
+
+
+def test_a_preview_has_no_ids_and_a_documents_text_does_not_become_attributes():
+    html = b'<h1 id="top"><abbr title="x id=">"" class="button" x="</abbr></h1>'
+    elements = []
+    parser = HTMLParser()
+    parser.handle_starttag = lambda tag, attributes: elements.append([n for n, _ in attributes])
+    parser.feed(streaming.without_ids(html).decode())
+    assert elements == [["data-id"], ["title"]]
