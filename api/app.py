@@ -46,6 +46,7 @@ from api.rest.operations.nodes import NodeRoutes
 from api.rest.operations.recovery import RecoveryRoutes
 from api.rest.operations.rejoin import RejoinRoutes
 from api.rest.operations.repair import RepairRoutes
+from api.rest.operations.restoration import RestorationRoutes
 from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
@@ -156,6 +157,7 @@ def create_app(
         HookRoutes(service, config).router,
         SnapshotRoutes(service).router,
         BucketRoutes(service).router,
+        RestorationRoutes(service, config).router,
         LinkRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]

@@ -10,6 +10,7 @@ from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
+from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
@@ -69,6 +70,7 @@ class Service:
     forks: Forks
     sweeps: Sweeps
     snapshots: NodeSnapshots
+    restorations: Restorations
     edits: AccessEdits
     departures: Departures
     access_log: AccessLogReader

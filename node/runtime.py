@@ -90,6 +90,7 @@ from node.service.admin.hook_upkeep import HookUpkeep
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
 from node.service.admin.part_removal import PartRemoval
+from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.link_survey import LinkSurvey
@@ -890,6 +891,7 @@ def _client_service(
         quotas=quotas,
         files=git.lfs,
         bucket=git.bucket,
+        restorations=Restorations(env, storage, access, writer),
         missing_files=MissingFiles(storage, contents, access),
         archives=LargeFileArchives(access, git.lfs),
         metadata=git.metadata,

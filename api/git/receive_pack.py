@@ -38,7 +38,7 @@ from node.ports.errors import (
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import TxnId
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.service.read.reads import Consistency
 from node.service.write.client_wait import ClientLeft
@@ -303,6 +303,8 @@ def _arrival(
     """The key covers the commands before their translation, which depends on the refs."""
     client = digest_of_client(by)
     key = key_of(client, request.commands, (*sorted(request.capabilities), b"", *request.options))
+    if RESTORED_REFS_OPTION in request.options:
+        key = RESTORED_PUSH_KEY_PREFIX + key
     return Arrival(name, request.commands, client, key, exchange.resends)
 
 

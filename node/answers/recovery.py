@@ -122,3 +122,14 @@ class UnneededFile(TypedDict):
 
 class UnneededFiles(TypedDict):
     files: list[UnneededFile]
+
+
+class RestorationState(TypedDict):
+    """Whether the cluster was restored from another cluster's backup, and has taken over."""
+
+    awaits_takeover: bool
+    cluster_id: Annotated[str, "The cluster that was backed up, if it is known."]
+    backup: Annotated[int, "The backup's number, or 0."]
+    backup_at: str
+    with_settings: Annotated[bool, "Whether setup --restore has also restored the nodes' settings."]
+    taken_over_at: str | None

@@ -20,13 +20,29 @@ def for_new_cluster(records: Mapping[str, ShownRecord]) -> dict[str, ShownRecord
     return kept
 
 
-def fits(saved: ShownRecord, present: ShownRecord, is_same: Callable[[str], bool]) -> bool:
-    """Whether a saved hook may replace the present one.
-    ``is_same`` tells whether a name still has its saved repository."""
+def with_present_names(
+    records: Mapping[str, ShownRecord], renamed: Mapping[str, str]
+) -> dict[str, ShownRecord]:
+    """Returns the hooks among the saved ``records``, with their repositories' present names.
+    ``renamed`` maps the saved names to those."""
+    hooks = {name: record.copy() for name, record in records.items() if name.startswith(PREFIX)}
+    for hook in hooks.values():
+        hook["repos"] = list(dict.fromkeys(renamed.get(each, each) for each in hook["repos"]))
+    return hooks
+
+
+def fits(
+    saved: ShownRecord,
+    present: ShownRecord,
+    is_same: Callable[[str], bool],
+    renamed: Mapping[str, str],
+) -> bool:
+    """Whether a saved hook may replace the present one. ``is_same`` tells whether a name still has
+    its saved repository, and ``renamed`` has the present names of the others that exist."""
     added = [
         name
         for name in saved["repos"]
-        if not name.endswith("*") and name not in present.get("repos", ())
+        if not name.endswith("*") and name not in renamed and name not in present.get("repos", ())
     ]
     return (
         _trashed(saved) == _trashed(present) and bool(saved["repos"]) and all(map(is_same, added))

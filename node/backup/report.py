@@ -5,10 +5,12 @@ import shlex
 from dataclasses import dataclass, field, replace
 from typing import Any
 
+from node.answers.recovery import RestorationState
 from node.backup.folder import Folder
 from node.backup.identity import Relation
 from node.backup.owners import Owners
 from node.client.errors import CommandError
+from node.client.restoration import takeover_advice
 from node.client.wording import counted, listed
 
 
@@ -74,6 +76,7 @@ class Report:
     """The number of large files that are missing or damaged in the folder."""
     incomplete: list[str] = field(default_factory=list)
     """The restored repositories that were incomplete at the backup."""
+    restoration: RestorationState | None = None
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -85,6 +88,7 @@ class Report:
             "commands": list(dict.fromkeys(self.commands)),
             "rights": self.rights,
             "left_out": list(dict.fromkeys(self.left_out)),
+            "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
         }
 
     @property
@@ -117,6 +121,7 @@ class Report:
                 self.rights,
                 *listed(list(dict.fromkeys(self.left_out))),
                 *commands,
+                *filter(None, [takeover_advice(self.restoration)]),
             ]
         )
 

@@ -22,12 +22,14 @@ from node.backup.rebuild import Rebuild, is_system
 from node.backup.report import Order, Report
 from node.backup.rights import Rights
 from node.backup.source import Source
+from node.catalog.restoration import Restoration
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.records import repository_key
 from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
+from node.client.restoration import record_restoration, restoration_at
 from node.protocol.model.ids import RepoId
 
 
@@ -123,6 +125,8 @@ class Run:
         if nowhere and not resumed:
             raise self._absent(order, min(nowhere), rights.owners)
 
+        if not order.only:
+            self._await_takeover(order.number, backup, rights)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
         trust_names = order.trust_names or rights.is_new
@@ -134,6 +138,19 @@ class Run:
             self._compare_accounts(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
+
+    def _await_takeover(self, number: int, backup: Backup, rights: Rights) -> None:
+        """Holds a new cluster back before anything is restored to it, because this may be a
+        rehearsal."""
+        url = self._source.url
+        if rights.replaces_another:
+            restoration = Restoration(backup.cluster_id, number, backup.at)
+            if not record_restoration(url, restoration):
+                self._reporter.warning(
+                    "this cluster is too old to record the restore; if it shares lfs_store with "
+                    "the original cluster, never run: gitquorum lfs prune --yes"
+                )
+        self.report.restoration = restoration_at(url)
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
         """Finishes the same request from the earlier backups that it began with. Returns their

@@ -22,7 +22,7 @@ from collections.abc import Set as AbstractSet
 from node.access.basis import with_bases
 from node.access.hooks import PREFIX
 from node.access.log import by_part
-from node.access.records import ACCESS_REPOSITORY, name_of
+from node.access.records import ACCESS_REPOSITORY, SYSTEM, name_of
 from node.access.ssh_keys import fingerprint_of_line
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord
@@ -153,6 +153,18 @@ class Rights:
         )
 
     @property
+    def replaces_another(self) -> bool:
+        """Whether this is a new cluster without repositories, which a whole restore turns into a
+        copy of the cluster that was backed up."""
+        if not self.is_new or is_from(self._folder, self._backup, self._source):
+            return False
+        return not any(
+            self._source.snapshot(key)
+            for key, name in self._source.names().items()
+            if not name.startswith(f"{SYSTEM}/")
+        )
+
+    @property
     def same_cluster(self) -> bool:
         """Whether this is the cluster that was backed up."""
         return self._same
@@ -256,11 +268,14 @@ class Rights:
             deque(renames.steps(self._source.url, *rename), maxlen=0)
             self._caller = get(self._source.url, "/whoami").body_as(WhoAmI)
         present = records(self._source.url)
+        renamed = dict(self._renamed())
         patch = {
             name: wish
             for name, wish in self._lost(present).items()
             if not name.startswith(PREFIX)
-            or hooks.fits(self._wanted[name], present.get(name, {}), self._is_same_repository)
+            or hooks.fits(
+                self._wanted[name], present.get(name, {}), self._is_same_repository, renamed
+            )
         }
 
         account = self._caller.get("account")
@@ -315,7 +330,8 @@ class Rights:
             for old, _ in renamed
             if old in self._wanted
         }
-        placed = self._wanted | copies | moved
+        followers = hooks.with_present_names(self._wanted, dict(renamed))
+        placed = self._wanted | copies | moved | followers
         changed = (name for name in self._ids if placed.get(name, {}) != present.get(name, {}))
         there = {*moved, *filter(self._is_same_repository, changed)}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
@@ -372,9 +388,10 @@ class Rights:
         if not self._saved:
             return
         present = records(self._source.url)
-        yield from omissions(
-            as_migrated(self._saved, present), present, restored, accounts=accounts
-        )
+        saved = self._saved
+        if accounts and any(name.startswith(PREFIX) for name in saved):
+            saved = saved | hooks.with_present_names(saved, dict(self._renamed()))
+        yield from omissions(as_migrated(saved, present), present, restored, accounts=accounts)
         if accounts and not self._same and (self._folder.path / KEYS).exists():
             yield (
                 "the SSH host key and the webhook secrets, "

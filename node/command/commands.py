@@ -207,6 +207,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         ),
         "schedule-backup": "setup.schedule:schedule_backup",
         "restore": "backup.restore:restore",
+        "take-over": "cluster.takeover:take_over",
         "repair": "integrity.repair:repair",
         "dataloss": "integrity.dataloss:dataloss",
         "rejoin": "integrity.rejoin:rejoin",

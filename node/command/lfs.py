@@ -6,9 +6,11 @@ from urllib.parse import quote
 import typer
 
 from node.answers.recovery import UnneededFile, UnneededFiles
+from node.catalog.restoration import held_back
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import get, linearizable_reads, request
+from node.client.restoration import awaits_takeover
 from node.client.wording import counted
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
@@ -75,6 +77,9 @@ def prune(
         )
     if delete:
         told = f"deleted {what}"
+    elif files and awaits_takeover(url):
+        warning = held_back("they cannot be deleted")
+        told = f"no repository here refers to {what}, but the original cluster may; {warning}"
     else:
         told = f"no repository refers to {what}; delete them with: gitquorum lfs prune --yes"
     output.result(files, told if files else "the bucket has no unreferenced file older than a day")

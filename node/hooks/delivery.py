@@ -191,6 +191,8 @@ class Delivery:
     ) -> DeliveryResult:
         """Sends the changes up to ``version`` in the hook's format."""
         last_read = version - moved.changes_left_out
+        if hook.format:
+            moved.restored = 0  # only gitquorum's own format can tell a receiver to fetch
         if not replace(moved, changes_left_out=0).is_event and moved.exists:
             # The cursor advances, so that statuses and other refs are not read again.
             return DeliveryResult(Reception(204, "there was nothing to send"), last_read)

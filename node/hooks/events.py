@@ -12,7 +12,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
 from node.protocol.model.change import Change, ChangeKind
 from node.protocol.model.ids import Oid, RefName, RepoId
-from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.names import HIDDEN_PREFIX, RESTORED_PUSH_KEY_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat
 
 # These two limit the amount of history that is read for one event.
@@ -47,13 +47,14 @@ class Movement:
     previous: str = ""
     """The repository's name at ``start``, if it was renamed or undeleted."""
     trashed: bool = False
+    restored: int = 0
+    """The number of refs that a restore has written. They are not new, so ``refs`` omits them."""
 
     @property
     def is_event(self) -> bool:
         """Whether there is anything to report: a change of refs, name or existence."""
-        return bool(
-            self.refs or self.deleted or self.previous or self.trashed or self.changes_left_out
-        )
+        has_refs = self.refs or self.restored or self.changes_left_out
+        return bool(has_refs or self.deleted or self.previous or self.trashed)
 
     def apply(self, change: Change, is_reported: Callable[[str], bool]) -> None:
         self.created |= change.kind is ChangeKind.CREATE
@@ -73,6 +74,9 @@ class Movement:
             pushed = (pusher, request.at_ms)
             if moves or request.label or change.kind is ChangeKind.DELETE:
                 self.by.add(pusher)
+            if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
+                self.restored += sum(not each.ref.startswith(TEMPORARY_PREFIXES) for each in moves)
+                continue
             for update in moves:
                 old, _ = self.refs.get(update.ref, (update.old, update.new))
                 self.refs[update.ref] = (old, update.new)
@@ -101,6 +105,7 @@ class Movement:
         final values are unknown. Refs are also omitted after a rename or an undelete, because every
         ref would count as new."""
         listed = [] if self.changes_left_out or self.previous else sorted(self.refs)[:NAMES_MAX]
+        unlisted = len(self.refs) - len(listed) + self.restored
         spelled = object_format.spelled
         data = {
             "repository": name,
@@ -121,7 +126,7 @@ class Movement:
                 }
                 for ref in listed
             ],
-            "refs_left_out": ref_count if self.previous else len(self.refs) - len(listed),
+            "refs_left_out": ref_count if self.previous else unlisted,
             "changes_left_out": self.changes_left_out,
         }
         return msgspec.json.encode({"type": "repository.changed", "data": data})

@@ -19,6 +19,7 @@ from msgspec import structs
 from node.access import hook_rights
 from node.access.hooks import Hook
 from node.access.terms import Term
+from node.catalog.restoration import held_back, holds_webhooks
 from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
 from node.hooks.backlogs import Backlogs, hook_of, oldest_events
@@ -156,7 +157,9 @@ class Sender:
         return reception
 
     def paused(self, hook_id: str) -> str:
-        """Returns why the receiver has paused the hook, or an empty string."""
+        """Returns why the hook's events wait, or an empty string."""
+        if holds_webhooks(self._cluster.catalog.lists):
+            return held_back("events wait")
         return self._pauses.reason(hook_id, self._now_ms())
 
     def _now_ms(self) -> int:

@@ -62,6 +62,7 @@ class Feature(Enum):
     KEPT_ORPHANS = 6, "the assurance that no node collects large files without a pointer"
     SHARED_AUTH_TIME = 6, "remembering on all nodes that an issuer sends `auth_time`"
     UNFINISHED_RUNS = 6, "recording an unfinished restore or import in the repository's settings"
+    TAKEOVERS = 6, "holding a restored cluster back until it takes over"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -61,6 +61,7 @@ class Sender:
         """The number of changes that this sender has committed."""
         self.missing_files = False
         """If true, pushes may refer to large files that the repository does not have (L4)."""
+        self._restores = purpose == "restore"
         self._url = url
         self._name = name
         self._reporter = reporter
@@ -173,6 +174,7 @@ class Sender:
                 self._reporter,
                 old=self.refs,
                 missing_files=self.missing_files,
+                restores=self._restores,
             )
             for _ in pushes:
                 self.changes += 1

@@ -67,12 +67,23 @@ def written(
     *,
     old: Mapping[str, str] | None = None,
     missing_files: bool = False,
+    restores: bool = False,
 ) -> Iterator[None]:
     """Writes one batch of refs, and yields after each committed change. If the nodes are too slow,
     it splits the batch in half.
 
     See ``push`` for the arguments."""
-    attempt = partial(push, url, name, refs, pack, reporter, old=old, missing_files=missing_files)
+    attempt = partial(
+        push,
+        url,
+        name,
+        refs,
+        pack,
+        reporter,
+        old=old,
+        missing_files=missing_files,
+        restores=restores,
+    )
     repeats = Repeats()
     while not _push(url, attempt, reporter, builds_on_earlier=pack is None or bool(old)):
         if len(refs) > SPLIT_MIN:
@@ -97,6 +108,7 @@ def written(
             reporter,
             old=old,
             missing_files=missing_files,
+            restores=restores,
         )
 
 

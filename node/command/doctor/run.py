@@ -36,6 +36,7 @@ from node.command.doctor import (
     outposts,
     rates,
     recovery,
+    restoration,
     rotation,
     running,
     settings,
@@ -247,6 +248,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
 
     # These must not block recovery advice.
+    found += restoration.taken_over(statuses)
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)
     found += machine.nightly_backups(statuses)

@@ -7,6 +7,8 @@ arguments are fixed, and no file is replaced.
 """
 
 import os
+import re
+import secrets
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -193,6 +195,12 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
             for name, value in plan.shared.settings.items()
             if name != "existing_cluster"
         }
+        if "lfs_store" in saved:
+            saved["lfs_store"] = _own_prefix(saved["lfs_store"])
+            output.progress(
+                f"lfs_store is now {saved['lfs_store']}, so that this cluster shares no large "
+                "file with the one that was backed up"
+            )
         own = {
             "cluster": plan.cluster,
             "replicas": REPLICAS,
@@ -210,6 +218,14 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
         machines.write_node(folder, member, [member], plan.cluster, _settings(plan), MADE_BY)
     fsync(folder)
     return record
+
+
+def _own_prefix(lfs_store: str) -> str:
+    """Returns a new prefix for a restored cluster's large files. It lies below the original one,
+    so the bucket's policy allows it, and ``lfs prune`` in either cluster ignores the other's
+    files."""
+    original = re.sub(r"/restored-[0-9a-f]{8}$", "", lfs_store)
+    return f"{original}/restored-{secrets.token_hex(4)}"
 
 
 def _new_record(plan: Plan) -> Record:

@@ -15,7 +15,9 @@ from typing import Annotated
 import typer
 
 from node.backup import Damaged, reading, saved_keys
+from node.catalog.restoration import Restoration
 from node.client.errors import CommandError, Exit
+from node.client.restoration import record_restoration
 from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
@@ -279,6 +281,7 @@ def _run(
     restores = "--restore" in record.arguments
     failure = None
     if restores and not record.finished:
+        record_restoration(node.url, Restoration(with_settings=True))
         failure = restoring.restore_backup(node, record)
 
     if other := home.other_login:

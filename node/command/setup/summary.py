@@ -11,6 +11,7 @@ from node.answers.access import AccessPage
 from node.answers.nodes import Ssh
 from node.client.records import change
 from node.client.rest import get
+from node.client.restoration import restoration_at, takeover_advice
 from node.client.trust import fingerprint_of
 from node.command.access import tokens
 from node.command.cluster.copies import copies_of
@@ -49,6 +50,8 @@ def summarize(
     if fingerprint:
         login += ["--ca-fingerprint", fingerprint]
 
+    takeover = takeover_advice(restoration_at(node.url)) if "--restore" in record.arguments else ""
+
     token = None
     if record.arguments.get("--admin") and not record.finished:
         token = _make_admin(node.url, admin)
@@ -66,9 +69,11 @@ def summarize(
         "ssh_url": f"{ssh}/{admin}/{EXAMPLE}.git" if ssh else None,
         "notes": notes,
         "invitations": invited,
+        "awaits_takeover": bool(takeover),
         "token": token,
     }
-    output.result(result, _text(result) + _joins(invited, force=(node.folder / FORMER).exists()))
+    text = _text(result) + _joins(invited, force=(node.folder / FORMER).exists())
+    output.result(result, f"{text}\n\n{takeover}" if takeover else text)
     for note in notes:
         output.warning(note)
 

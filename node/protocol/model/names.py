@@ -48,6 +48,11 @@ _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
 RESTORE_KEY_PREFIX = "restore-"
 """The prefix of the idempotency key that ``gitquorum restore`` uses to create a repository.
 It permits legacy names."""
+RESTORED_REFS_OPTION = b"restored-refs"
+"""The push option with which ``gitquorum restore`` writes saved refs. Webhooks do not report them
+as new, so only a cluster admin may use the option."""
+RESTORED_PUSH_KEY_PREFIX = "restored "
+"""Marks such a push in history. Clients' keys never contain a space."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")

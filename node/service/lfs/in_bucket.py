@@ -8,6 +8,7 @@ from hashlib import sha256
 
 import structlog
 
+from node.catalog.restoration import awaits_takeover, held_back
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.nodes import Nodes
@@ -171,6 +172,10 @@ class BucketUpkeep:
                 "nothing to prune: this node has no lfs_store, "
                 "and large files on disk are removed automatically"
             )
+        if delete:
+            await self._cluster.catalog.refresh()
+            if awaits_takeover(self._cluster.catalog.lists):
+                raise FileRefused(held_back("no file is deleted"))
         found = await unneeded(self._env, self._storage, self._cluster, self._bucket, prefix)
         for file in found if delete else ():
             await self._bucket.delete(file)

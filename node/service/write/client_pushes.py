@@ -22,7 +22,7 @@ from node.protocol.model.metadata_refs import (
     is_metadata,
     shown_updates,
 )
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
 from node.protocol.model.reasons import Reason
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
@@ -75,6 +75,8 @@ class ClientPushes:
             # There must be no await between the access check and this line.
             client.access_version = self._catalog.version
 
+        if RESTORED_REFS_OPTION in request.options:
+            await self._access.require(by, Right.ADMIN)
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
 

@@ -112,9 +112,9 @@ class Operator:
 
 
 @asynccontextmanager
-async def operator(folder, capsys):
+async def operator(folder, capsys, **settings):
     async with InProcessCluster(
-        (A,), disks=folder / "nodes", access="tokens", trash_days=7
+        (A,), disks=folder / "nodes", access="tokens", trash_days=7, **settings
     ) as cluster:
         made = Operator(cluster, folder, capsys)
         with patch("os.fsync"):

@@ -13,13 +13,15 @@ TRASHED = {"name": "acme/old", "version": 7}
     [
         ({"repos": ["acme/same", "acme/*"]}, {}, True),
         ({"repos": ["acme/reused"]}, {}, False),
+        ({"repos": ["acme/shop"]}, {}, True),
+        ({"repos": ["acme/shop", "acme/reused"]}, {}, False),
         ({"repos": ["acme/reused"]}, {"repos": ["acme/reused"]}, True),
         ({"repos": ["acme/same"]}, {"repos": ["acme/same"], "deleted": [TRASHED]}, False),
         ({"repos": [], "deleted": [TRASHED]}, {"repos": ["acme/undeleted"]}, False),
     ],
 )
 def test_a_saved_hook_is_written_back_only_to_the_repositories_that_it_had(saved, present, written):
-    assert fits(saved, present, "acme/same".__eq__) == written
+    assert fits(saved, present, "acme/same".__eq__, {"acme/shop": "acme/reused"}) == written
 
 
 def test_a_new_cluster_gets_no_hooks_of_deleted_repositories():

@@ -13,6 +13,7 @@ import pytest
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from node.access.rules import Credential
+from node.catalog.restoration import Restoration
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
@@ -276,6 +277,21 @@ async def test_only_old_unreferenced_files_are_pruned(
         0,
     ]
     assert await download(cluster, A, b"logo", fork) == b"logo"
+
+
+async def test_a_restored_cluster_deletes_no_file_until_it_has_taken_over(
+    cluster: InProcessCluster,
+) -> None:
+    prefix = file_of(b"logo").sha256[:2]
+    for _ in range(2):  # the first upload is then unreferenced, like a file of another cluster
+        await upload(cluster, A, b"logo")
+    await cluster[A].service.restorations.begin(Restoration(), by=Credential())
+    for node in cluster.nodes:
+        await cluster.read(node)
+    with pytest.raises(FileRefused, match="gitquorum take-over"):
+        await cluster[B].service.bucket.prune(prefix, delete=True)
+    await cluster[A].service.restorations.take_over(by=Credential())
+    assert len(await cluster[B].service.bucket.prune(prefix, delete=True)) == 1
 
 
 async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(

@@ -1,0 +1,64 @@
+"""``/-/restoration``, used by ``gitquorum restore`` and ``gitquorum take-over``.
+It is not public, so the OpenAPI document omits it."""
+
+from typing import Annotated
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.authorization import by
+from api.problems import problem
+from api.rest.answers import answer, at
+from api.rest.bodies import read_json
+from api.rest.parameters import only
+from node.answers.recovery import RestorationState
+from node.catalog.restoration import Restoration
+from node.config import Config
+from node.facade import Service
+from node.membership.upgrade import UpgradeRefused
+
+_Text = Annotated[str, msgspec.Meta(max_length=128)]
+
+
+class _Begin(msgspec.Struct, forbid_unknown_fields=True):
+    cluster_id: _Text = ""
+    backup: Annotated[int, msgspec.Meta(ge=0, lt=2**53)] = 0
+    backup_at: _Text = ""
+    with_settings: bool = False
+
+
+class RestorationRoutes:
+    def __init__(self, service: Service, config: Config) -> None:
+        self._restorations = service.restorations
+        self._config = config
+        self.router = APIRouter(include_in_schema=False, dependencies=[Depends(only())])
+        self.router.add_api_route("/-/restoration", self.show, methods=["GET"])
+        self.router.add_api_route("/-/restoration", self.begin, methods=["PUT"])
+        self.router.add_api_route("/-/restoration/takeover", self.take_over, methods=["PUT"])
+
+    async def show(self) -> Response:
+        found = await self._restorations.current()
+        restoration = found or Restoration()
+        taken_over_ms = restoration.taken_over_at_ms
+        state = RestorationState(
+            awaits_takeover=found is not None and not taken_over_ms,
+            cluster_id=restoration.cluster_id,
+            backup=restoration.backup,
+            backup_at=restoration.backup_at,
+            with_settings=restoration.with_settings,
+            taken_over_at=at(taken_over_ms) if taken_over_ms else None,
+        )
+        return answer(state)
+
+    async def begin(self, request: Request) -> Response:
+        body = await read_json(request, _Begin, self._config)
+        restoration = Restoration(**msgspec.structs.asdict(body))
+        try:
+            await self._restorations.begin(restoration, by=by(request))
+        except UpgradeRefused as refusal:
+            raise problem("upgrade-blocked", str(refusal)) from refusal
+        return await self.show()
+
+    async def take_over(self, request: Request) -> Response:
+        await self._restorations.take_over(by=by(request))
+        return await self.show()

@@ -1,0 +1,70 @@
+"""The cluster record that says that this cluster was restored from another cluster's backup, and
+whether it has taken over from that cluster.
+
+A restore cannot tell a rehearsal from a recovery. Until an operator says that the cluster has taken
+over, it leaves alone what the other cluster may still be using.
+"""
+
+import msgspec
+
+from node.catalog.repositories import Lists
+
+RESTORED = "restored"
+TAKE_OVER = "gitquorum take-over"
+
+
+class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
+    """``setup --restore`` writes this record before it reads the backup, so every field has a
+    default."""
+
+    cluster_id: str = ""
+    """The ID of the cluster that was backed up. Backups before release 0.3.0 have none."""
+    backup: int = 0
+    backup_at: str = ""
+    with_settings: bool = False
+    """Whether the nodes' settings are the other cluster's too. No operator has then chosen
+    ``hook_targets`` for this cluster."""
+    taken_over_at_ms: int = 0
+
+
+def restoration_of(lists: Lists) -> Restoration | None:
+    record = lists.cluster.get(RESTORED)
+    return None if record is None else msgspec.json.decode(record, type=Restoration)
+
+
+def awaits_takeover(lists: Lists) -> bool:
+    """Whether the cluster was restored from another cluster's backup, and has not taken over."""
+    restoration = restoration_of(lists)
+    return restoration is not None and not restoration.taken_over_at_ms
+
+
+def holds_webhooks(lists: Lists) -> bool:
+    """Whether events must wait, because their receivers may be serving the other cluster."""
+    restoration = restoration_of(lists)
+    return bool(restoration and restoration.with_settings and not restoration.taken_over_at_ms)
+
+
+def held_back(what: str) -> str:
+    """Explains why something, such as "events wait", lasts until the takeover."""
+    return (
+        f"{what}, because this cluster was restored from a backup and has not taken over; "
+        f"if the original cluster is gone for good, run: {TAKE_OVER}"
+    )
+
+
+def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
+    """Records a restore. A repeated one keeps what is known, and never undoes a takeover."""
+    present = restoration_of(lists)
+    if present and present.taken_over_at_ms:
+        return {}
+    known = msgspec.to_builtins(present or Restoration()) | msgspec.to_builtins(restoration)
+    merged = Restoration(**known)
+    return {} if merged == present else {RESTORED: msgspec.json.encode(merged)}
+
+
+def taken_over(lists: Lists, now_ms: int) -> dict[str, bytes]:
+    present = restoration_of(lists)
+    if present is None or present.taken_over_at_ms:
+        return {}
+    ended = msgspec.structs.replace(present, taken_over_at_ms=max(now_ms, 1))
+    return {RESTORED: msgspec.json.encode(ended)}

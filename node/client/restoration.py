@@ -1,0 +1,55 @@
+"""Asks and tells a cluster whether it was restored from another cluster's backup, and has taken
+over (``catalog/restoration.py``). Functions raise ``CommandError`` and ``NodeSilent``."""
+
+import msgspec
+
+from node.answers.recovery import RestorationState
+from node.catalog.restoration import TAKE_OVER, Restoration
+from node.client.rest import get, request
+
+PATH = "/-/restoration"
+
+
+def restoration_at(url: str) -> RestorationState | None:
+    """Returns ``None`` if the node's release is 0.6.0 or older."""
+    answer = get(url, PATH)
+    if answer.status == 404:
+        return None
+    return answer.require("cannot ask whether the cluster was restored", RestorationState)
+
+
+def awaits_takeover(url: str) -> bool:
+    state = restoration_at(url)
+    return state is not None and state["awaits_takeover"]
+
+
+def record_restoration(url: str, restoration: Restoration) -> bool:
+    """Returns false if the cluster's release or level is too old for the record."""
+    answer = request(url, "PUT", PATH, body=msgspec.to_builtins(restoration))
+    if answer.status == 404 or answer.problem.get("type") == "/problems/upgrade-blocked":
+        return False
+    answer.require("nothing was restored")
+    return True
+
+
+def record_takeover(url: str) -> RestorationState:
+    answer = request(url, "PUT", f"{PATH}/takeover")
+    return answer.require("the takeover is not confirmed", RestorationState)
+
+
+def takeover_advice(state: RestorationState | None) -> str:
+    """Returns what to tell the operator after a restore, or an empty string."""
+    if state is None or not state["awaits_takeover"]:
+        return ""
+    return (
+        f"Until this cluster takes over, it {restrictions(state)}.\n"
+        f"Unless this is a rehearsal or a staging copy, run: {TAKE_OVER}"
+    )
+
+
+def restrictions(state: RestorationState) -> str:
+    """Says what the cluster does not do until it takes over."""
+    webhooks = "sends no webhooks, " if state["with_settings"] else ""
+    return (
+        f"{webhooks}deletes no large files from a bucket, and leaves the original's backups alone"
+    )

@@ -1,0 +1,29 @@
+"""``gitquorum take-over``."""
+
+from node.client.errors import CommandError, Exit
+from node.client.restoration import record_takeover, restoration_at, restrictions
+from node.command.options import Confirm, NodeUrl
+from node.command.output import Output
+
+
+def take_over(url: NodeUrl, output: Output, confirm: Confirm) -> None:
+    """Declare that this restored cluster replaces the one that was backed up.
+
+    Until then it counts as a rehearsal, and leaves the original's backups and large files alone.
+    Never run this while the original is in use. It cannot be undone.
+    """
+    state = restoration_at(url)
+    if state is None:
+        raise CommandError("this node is too old for take-over: upgrade it", Exit.USAGE)
+    if state["taken_over_at"]:
+        output.result(state, f"this cluster has already taken over, at {state['taken_over_at']}")
+        return
+    if not state["awaits_takeover"]:
+        output.result(
+            state, "nothing to take over: this cluster was not restored from another one's backup"
+        )
+        return
+
+    output.progress(f"So far, the cluster at {url} {restrictions(state)}.")
+    confirm("Is the original cluster gone for good?")
+    output.result(record_takeover(url), "this cluster has taken over; check it: gitquorum doctor")

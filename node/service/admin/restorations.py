@@ -1,0 +1,38 @@
+"""Reads and writes the record of a restore from another cluster's backup
+(``catalog/restoration.py``)."""
+
+from node.access.rules import Credential, Right
+from node.catalog.restoration import Restoration, begun, restoration_of, taken_over
+from node.membership.upgrade import UpgradeRefused
+from node.protocol.features import Feature
+from node.replica.parts import Environment, Storage
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+
+
+class Restorations:
+    """Methods raise ``NodeError``, and those that write need a cluster admin."""
+
+    def __init__(
+        self, env: Environment, storage: Storage, access: Access, writer: ListWriter
+    ) -> None:
+        self._clock = env.clock
+        self._levels = storage.journal.levels
+        self._access = access
+        self._writer = writer
+
+    async def current(self) -> Restoration | None:
+        await self._access.refresh()
+        return restoration_of(self._access.state.lists)
+
+    async def begin(self, restoration: Restoration, *, by: Credential) -> None:
+        """Raises ``UpgradeRefused`` while some nodes might ignore the record."""
+        who = await self._access.require(by, Right.ADMIN)
+        refusal = Feature.TAKEOVERS.refusal("recording a restore", self._levels.current.active)
+        if refusal:
+            raise UpgradeRefused(refusal)
+        await self._writer.update(who.name, lambda lists: begun(lists, restoration))
+
+    async def take_over(self, *, by: Credential) -> None:
+        who = await self._access.require(by, Right.ADMIN)
+        await self._writer.update(who.name, lambda lists: taken_over(lists, self._clock.wall_ms()))
