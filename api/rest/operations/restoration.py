@@ -29,7 +29,7 @@ class _Begin(msgspec.Struct, forbid_unknown_fields=True):
 
 class RestorationRoutes:
     def __init__(self, service: Service, config: Config) -> None:
-        self._restorations = service.restorations
+        self._service = service
         self._config = config
         self.router = APIRouter(include_in_schema=False, dependencies=[Depends(only())])
         self.router.add_api_route("/-/restoration", self.show, methods=["GET"])
@@ -37,7 +37,7 @@ class RestorationRoutes:
         self.router.add_api_route("/-/restoration/takeover", self.take_over, methods=["PUT"])
 
     async def show(self) -> Response:
-        found = await self._restorations.current()
+        found = await self._service.restorations.current()
         restoration = found or Restoration()
         taken_over_ms = restoration.taken_over_at_ms
         state = RestorationState(
@@ -54,11 +54,11 @@ class RestorationRoutes:
         body = await read_json(request, _Begin, self._config)
         restoration = Restoration(**msgspec.structs.asdict(body))
         try:
-            await self._restorations.begin(restoration, by=by(request))
+            await self._service.restorations.begin(restoration, by=by(request))
         except UpgradeRefused as refusal:
             raise problem("upgrade-blocked", str(refusal)) from refusal
         return await self.show()
 
     async def take_over(self, request: Request) -> Response:
-        await self._restorations.take_over(by=by(request))
+        await self._service.restorations.take_over(by=by(request))
         return await self.show()
