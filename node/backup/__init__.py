@@ -1,4 +1,4 @@
-"""Saves a cluster's repositories and accounts in a folder, and restores them.
+"""Saves a cluster's repositories and accounts in a folder or a bucket, and restores them.
 
     make_backup       returns a ``BackupOutcome``
     restoring         yields a ``Report``
@@ -10,35 +10,57 @@ caller's ``Reporter``. Setup, mirrors and recoveries also use ``Folder``, ``Sour
 """
 
 from node.backup.backup import Run, make_backup
-from node.backup.folder import Damaged, Folder, file_of, reading, writing
+from node.backup.destination import DEFAULT_REGION, Destination, is_url
+from node.backup.folder import (
+    OWN_NAMES,
+    Damaged,
+    Folder,
+    Summary,
+    file_of,
+    is_encrypted,
+    reading,
+    writing,
+)
 from node.backup.keys import saved_keys
 from node.backup.objects import objects_of
 from node.backup.outcome import BackupOutcome
-from node.backup.prune import Pruned, notices, prune_backups
+from node.backup.prune import Pruned, prune_backups
 from node.backup.report import Report
 from node.backup.restore import restoring
+from node.backup.retention import Keep
 from node.backup.source import Source
+from node.backup.stores.encryption import new_secret, secret_in
 from node.backup.verify import Damage, ListedBackup, Verified, verify_backups
+from node.storage.s3.credential_source import CredentialSource
 
 __all__ = [
+    "DEFAULT_REGION",
+    "OWN_NAMES",
     "BackupOutcome",
+    "CredentialSource",
     "Damage",
     "Damaged",
+    "Destination",
     "Folder",
+    "Keep",
     "ListedBackup",
     "Pruned",
     "Report",
     "Run",
     "Source",
+    "Summary",
     "Verified",
     "file_of",
+    "is_encrypted",
+    "is_url",
     "make_backup",
-    "notices",
+    "new_secret",
     "objects_of",
     "prune_backups",
     "reading",
     "restoring",
     "saved_keys",
+    "secret_in",
     "verify_backups",
     "writing",
 ]

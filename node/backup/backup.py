@@ -22,29 +22,34 @@ It only warns if the file was never uploaded, because the backup is then as comp
 import shutil
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import closing, suppress
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain, filterfalse
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.backup.folder import Backup, Creation, Damaged, Folder, Saved, writing
+from node.backup.concurrency import Overtaken
+from node.backup.destination import Destination
+from node.backup.folder import Backup, Creation, Damaged, Folder, Outline, Saved, file_of, writing
 from node.backup.identity import is_from
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
-from node.backup.objects import lists_in, reached_files, unlisted_pointers
+from node.backup.objects import PointerSearch, lists_in, reached_files
 from node.backup.outcome import BackupOutcome, LackingFile, WhyLacking
 from node.backup.proof import saved_value
-from node.backup.prune import Pruned, remove_old
-from node.backup.retention import Protected
+from node.backup.prune import Pruned, notices, remove_old
+from node.backup.retention import Keep, Protected
 from node.backup.source import Source
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
+from node.catalog.restoration import held_back
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
+from node.client.restoration import restoration_at
 from node.client.wording import megabytes
 from node.crypto.invitations import Welcome
+from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Digest, RefName, RepoId
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
@@ -53,44 +58,55 @@ SNAPSHOTS_MAX = 20
 """How many snapshots to try for a repository whose packs are replaced while they are copied."""
 ROUNDS_MAX = 5
 """The maximum number of passes over repositories whose access records keep changing."""
+ATTEMPTS_MAX = 8
+"""How often a run looks again because another run or a pruner has changed the bucket."""
 FILES_SHOWN = 10
 MISSED_IN_A_ROW_MAX = 10
 """This many failures in a row indicate a problem with the node or the cluster rather than with the
 repositories."""
 
 
+@dataclass(slots=True)
+class Copied:
+    """What has been written to the folder."""
+
+    packs: int = 0
+    files: int = 0
+    size_bytes: int = 0
+
+
 def make_backup(
     url: str,
-    path: Path,
+    where: Path | Destination,
     reporter: Reporter,
     *,
-    keep: int | None = None,
+    keep: Keep | None = None,
     keys: Welcome | None = None,
 ) -> BackupOutcome:
     """Adds a backup to the folder. It is complete only if the outcome's ``check`` passes."""
-    with closing(Source(url)) as source, writing(path) as folder:
-        run = Run(source, folder, _latest(source, folder, reporter), reporter)
-        if keys:
-            save_keys(path, keys)
-        made = run.everything()
-        only_copies = Losses(source, folder, made, run.never_uploaded).find()
-        compared = replace(made, cluster_id=source.cluster_id, only_copies=only_copies)
-        number = folder.add(compared, source.level())
+    with closing(Source(url)) as source, writing(where) as folder:
+        number, made, run = _add(source, folder, reporter, keys)
+        only_copies = [Protected.of(each) for each in made.only_copies or ()]
+        pruned = Pruned()
+        prune_error = None
         try:
-            pruned = remove_old(folder, keep) if keep and not made.missed else Pruned()
-        except (CommandError, TemporaryFileFailed) as error:
-            raise CommandError(
-                f"backup {number} is complete, but no old backup was removed: {error}"
-            ) from error
+            if keep and not made.missed:
+                pruned = remove_old(folder, keep)
+        except (CommandError, TemporaryFileFailed, BucketFailed) as error:
+            prune_error = str(error)
+        reasons = dict.fromkeys((*only_copies, *pruned.protected))
+        told = list(notices(folder, reasons, pruned.last_copies))
     return BackupOutcome(
-        path=path,
+        destination=folder.destination,
         number=number,
         backup=made,
-        packs_copied=run.packs,
-        large_files_copied=run.files,
-        bytes_copied=run.size_bytes,
+        packs_copied=run.copied.packs,
+        large_files_copied=run.copied.files,
+        bytes_copied=run.copied.size_bytes,
         pruned=pruned,
-        only_copies=[Protected.of(each) for each in only_copies],
+        prune_error=prune_error,
+        notices=told,
+        only_copies=only_copies,
         unfinished=sorted(map(made.key_of, run.unfinished)),
         lacking_files=[
             *_lacking(made, run.incomplete, "unavailable"),
@@ -101,6 +117,47 @@ def make_backup(
     )
 
 
+def _add(
+    source: Source, folder: Folder, reporter: Reporter, keys: Welcome | None
+) -> tuple[int, Backup, "Run"]:
+    """Returns the new backup with its number. A further attempt reuses what has been copied."""
+    copied = Copied()
+    for attempt in range(ATTEMPTS_MAX):
+        folder.begin()
+        latest = _latest(source, folder, reporter)
+        if not attempt:
+            folder.check_writable(source.level())
+        keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, latest)
+        run = Run(source, folder, latest.repositories if latest else {}, reporter, copied)
+        try:
+            made = run.everything()
+            made = replace(
+                made,
+                cluster_id=source.cluster_id,
+                only_copies=Losses(source, folder, made, run.never_uploaded).find(),
+                with_keys=bool(keys or keys_file),
+                keys_file=keys_file,
+            )
+            return folder.add(made, source.level()), made, run
+        except Overtaken:
+            pass
+        except CommandError:
+            if not (folder.store.is_shared and folder.others.has_lost_files()):
+                raise
+        reporter.progress(f"{folder} has changed meanwhile; checking the repositories again")
+    raise CommandError(
+        f"no backup was added, because {folder} keeps changing or failing: run it again",
+        Exit.UNAVAILABLE,
+    )
+
+
+def _inherited_keys(folder: Folder, latest: Backup | None) -> str:
+    """A backup without ``--with-keys`` keeps the keys that were saved before, as ``keys.json``
+    does."""
+    digest = latest.keys_file if latest else ""
+    return digest if digest and folder.stored.can_reuse(file_of(digest, "keys")) else ""
+
+
 def _lacking(
     made: Backup, files: Mapping[RepoId, Mapping[Digest, str | None]], reason: WhyLacking
 ) -> Iterator[LackingFile]:
@@ -109,26 +166,33 @@ def _lacking(
             yield LackingFile(made.key_of(repository), sha256, path, reason)
 
 
-def _latest(source: Source, folder: Folder, reporter: Reporter) -> Mapping[RepoId, Saved]:
-    """Returns the repositories of the newest readable backup.
-    Raises ``CommandError`` if it is from another cluster."""
+def _latest(source: Source, folder: Folder, reporter: Reporter) -> Backup | None:
+    """Returns the newest readable backup, if it is from this cluster. Otherwise raises
+    ``CommandError``, unless this cluster has taken over from that one."""
     for number in reversed(folder.numbers()):
         try:
             latest = folder.backup(number)
         except Damaged as error:
+            if number not in folder.numbers():
+                return _latest(source, folder, reporter)  # it was pruned
             reporter.warning(
                 f"{error}; check the folder with: gitquorum backup verify {folder.quoted}"
             )
             continue
-        if latest.repositories and not is_from(folder, latest, source):
-            raise CommandError(
-                f"{folder.path} has repositories that this cluster never had. A new or different "
-                "cluster needs a new folder for its backups. If it has lost data and is not "
-                f"restored yet, run: gitquorum restore {folder.quoted}",
-                Exit.USAGE,
-            )
-        return latest.repositories
-    return {}
+        if not latest.repositories or is_from(folder, latest, source):
+            return latest
+        restoration = restoration_at(source.url)
+        if restoration and restoration["backup"] and restoration["cluster_id"] == latest.cluster_id:
+            if not restoration["awaits_takeover"]:
+                return None
+            raise CommandError(held_back(f"the backups in {folder} are left alone"), Exit.USAGE)
+        raise CommandError(
+            f"{folder} has repositories that this cluster never had. A new or different "
+            "cluster needs a new folder for its backups. If it has lost data and is not "
+            f"restored yet, run: gitquorum restore {folder.quoted}",
+            Exit.USAGE,
+        )
+    return None
 
 
 class Run:
@@ -136,11 +200,14 @@ class Run:
     The per-repository entries are stored on disk."""
 
     def __init__(
-        self, source: Source, folder: Folder, before: Mapping[RepoId, Saved], reporter: Reporter
+        self,
+        source: Source,
+        folder: Folder,
+        before: Mapping[RepoId, Saved],
+        reporter: Reporter,
+        copied: Copied | None = None,
     ) -> None:
-        self.packs = 0
-        self.files = 0
-        self.size_bytes = 0
+        self.copied = copied or Copied()
         self.unfinished: set[RepoId] = set()
         """The repositories that were saved while they were half restored or half imported."""
         self.incomplete: dict[RepoId, Mapping[Digest, str | None]] = {}
@@ -239,7 +306,7 @@ class Run:
                 )
             except Damaged as error:
                 raise CommandError(
-                    f"{error}; remove the file from {self._folder.path}, and run the backup again"
+                    f"{error}; remove the file from {self._folder}, and run the backup again"
                 ) from error
             self._lists_version = saved.position.version
         return self._lists_version
@@ -274,7 +341,9 @@ class Run:
         self.never_uploaded.pop(name, None)
         self.unsearched.discard(name)
         had = None
-        if before:
+        if before and self._folder.stored.can_reuse(file_of(before.snapshot, "snapshot")):
+            if self._keep_unchanged(name, before):
+                return
             with suppress(Damaged):  # a damaged snapshot is copied again
                 had = saved_value(self._folder, name, before, self._source.signers)
         for _ in range(SNAPSHOTS_MAX):
@@ -283,21 +352,27 @@ class Run:
                 self._saved.pop(name, None)
                 return
             register, content = found
-            pack = self._copy_packs(register)
+            search = PointerSearch(self._folder, register)
+            pack = self._copy_packs(register, search)
             files = [] if pack else self._copy_files(register)
             lacking = pack or next(iter(files), "")
             # A lost large file must not prevent the backup of the commits.
             if not lacking or (lacking == failed and not pack):
-                self._note_gaps(name, register, files)
+                self._note_gaps(name, unfinished_command(register), files)
                 if content:
                     snapshot = self._folder.put(content, "snapshot")
                     self._saved[name] = Saved(register.position, snapshot)
                 searched = had if before and before.pointers_listed else None
-                listed = self._search_pointers(register, searched)
+                listed, lacks = self._search_pointers(register, searched, search)
                 creation = before.creation if before and not content else None
-                creation = creation or self._creation(register)
+                outline = None
+                if not self._folder.plain_path:
+                    outline = replace(Outline.of(register), never_uploaded=lacks)
                 self._saved[name] = replace(
-                    self._saved[name], pointers_listed=listed, creation=creation
+                    self._saved[name],
+                    pointers_listed=listed,
+                    creation=creation or self._creation(register),
+                    outline=outline,
                 )
                 return
             if lacking == failed:
@@ -310,7 +385,21 @@ class Run:
             f"cannot back up {name}: its packs are being replaced faster than they can be copied"
         )
 
-    def _note_gaps(self, name: RepoId, register: Register, lost_files: list[Digest]) -> None:
+    def _keep_unchanged(self, name: RepoId, before: Saved) -> bool:
+        """Keeps a repository's entry without reading from the folder, if its outline allows that.
+        Returns whether it did."""
+        outline = before.outline
+        if outline is None or outline.never_uploaded is None or not self._is_wanted(name):
+            return False
+        stored = self._folder.stored
+        is_whole = all(stored.can_reuse(file, size) for file, size in outline.files.items())
+        if not (is_whole and self._source.is_at(name, before.position)):
+            return False
+        self._note_gaps(name, outline.unfinished, [])
+        self._note_never_uploaded(name, outline.never_uploaded)
+        return True
+
+    def _note_gaps(self, name: RepoId, command: str | None, lost_files: list[Digest]) -> None:
         """Records what a saved repository lacks, and warns of it."""
         if lost_files:
             problem = f"{name} is saved, but no node could send its large file"
@@ -318,7 +407,6 @@ class Run:
             self.incomplete[name] = dict.fromkeys(lost_files)
 
         self.unfinished.discard(name)
-        command = unfinished_command(register)
         if command:
             self.unfinished.add(name)
             self._reporter.warning(
@@ -333,28 +421,32 @@ class Run:
             return self._source.creation(register)
         return None
 
-    def _search_pointers(self, register: Register, searched: Register | None) -> bool:
+    def _search_pointers(
+        self, register: Register, searched: Register | None, search: PointerSearch
+    ) -> tuple[bool, dict[Digest, str] | None]:
         """Searches new packs for LFS pointers, and warns of missing uploads.
-        Returns True if every file was uploaded."""
+        Returns the values for ``Saved.pointers_listed`` and ``Outline.never_uploaded``."""
         name = register.repository
         if name == ACCESS_REPOSITORY.key:
-            return False
+            return False, {}
         if searched and not all(file in register.files for file in searched.files):
             searched = None
-        packs = [
-            pack
-            for pack in register.needs(0).packs
-            if searched is None or pack.name not in searched.packs
-        ]
+        for pack in register.needs(0).packs:
+            if searched is None or pack.name not in searched.packs:
+                search.add(pack)
         try:
-            pointers = unlisted_pointers(self._folder, register, packs)
+            pointers = search.result()
             files = reached_files(self._folder, register, pointers)
         except CommandError as error:
             self._reporter.warning(f"{name} is saved, but may lack large files: {error}")
             # git is optional for backups, so a missing git is not a failure.
             if shutil.which("git"):
                 self.unsearched.add(name)
-            return False
+            return False, None
+        self._note_never_uploaded(name, files)
+        return not pointers, files
+
+    def _note_never_uploaded(self, name: RepoId, files: Mapping[Digest, str]) -> None:
         if files:
             self.never_uploaded[name] = files
             shown = self.reference(name)
@@ -364,7 +456,6 @@ class Run:
                     for file, path in files.items()
                 ]
             )
-        return not pointers
 
     def _warn(self, lines: list[str]) -> None:
         for line in lines[:FILES_SHOWN]:
@@ -372,19 +463,22 @@ class Run:
         if len(lines) > FILES_SHOWN:
             self._reporter.warning(f"and {len(lines) - FILES_SHOWN:,} more; --json lists them all")
 
-    def _copy_packs(self, register: Register) -> str:
+    def _copy_packs(self, register: Register, search: PointerSearch) -> str:
         """Copies the missing packs.
         Returns the name of the first unavailable pack, or an empty string."""
         for pack in register.needs(0).packs:
-            if self._folder.has(pack):
+            if self._folder.can_reuse(pack):
                 continue
             self._progress.report(
-                f"{register.name}: {self.packs} packs copied so far, {megabytes(self.size_bytes)}"
+                f"{register.name}: {self.copied.packs} packs copied so far, "
+                f"{megabytes(self.copied.size_bytes)}"
             )
             if not self._source.copy(register.repository, pack, self._folder):
                 return pack.name
-            self.packs += 1
-            self.size_bytes += pack.size_bytes + pack.index_size_bytes
+            self.copied.packs += 1
+            self.copied.size_bytes += pack.size_bytes + pack.index_size_bytes
+            if register.repository != ACCESS_REPOSITORY.key:
+                search.add(pack)
         return ""
 
     def _copy_files(self, register: Register) -> list[Digest]:
@@ -393,15 +487,15 @@ class Run:
         lacking = []
         for entry in register.files.values():
             file = entry.file
-            if self._folder.has(file):
+            if self._folder.can_reuse(file):
                 continue
             self._progress.report(
-                f"{register.name}: {self.files} large files copied so far, "
-                f"{megabytes(self.size_bytes)}"
+                f"{register.name}: {self.copied.files} large files copied so far, "
+                f"{megabytes(self.copied.size_bytes)}"
             )
             if self._source.copy_file(register.repository, file, self._folder):
-                self.files += 1
-                self.size_bytes += file.size_bytes
+                self.copied.files += 1
+                self.copied.size_bytes += file.size_bytes
             else:
                 lacking.append(file.sha256)
         return lacking

@@ -1,72 +1,74 @@
-"""The backup folder: its files, checksums and lock. This module does not communicate with nodes.
+"""The backup folder: its layout and manifests. It is a directory, or a prefix in a bucket. This
+module does not communicate with nodes.
 
-    gitquorum-backups-1          an empty file that marks the folder and serves as its lock
+    gitquorum-backups-1          an empty file that marks the folder, and in a directory is its lock
     backups/000007.json          one backup: the public keys, and the snapshot of each repository
-    backups/000005.given-up      an empty file in place of a protected backup that an operator has
-                                 removed
+    backups/000005.given-up      a file in place of a protected backup that an operator has removed
     files/3f/3f9a….snapshot      a repository's value, last change and certificate
     files/c0/c04e….pack, .idx    as git reads them
     files/9d/9d41….lfs           a large file
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
                                  repositories
-    keys.json                    with ``--with-keys``: the settings and keys that all nodes share
-    partial/                     files that are being written, and the notes of ``notes.py``
+    keys.json, files/….keys      with ``--with-keys``: the settings and keys that all nodes share
+    partial/                     files that are being written, and the records of ``notes.py`` and
+                                 ``concurrency.py``
+
+An encrypted folder has another marker, and ``secret-check``. Its other names end in ``.age``.
 
 Everything in ``files`` is named by its SHA-256, and gets that name only when it is complete and
-synced. The backup's own file is renamed last, so an interrupted backup is never listed, and the
+synced. The backup's manifest is written last, so an interrupted backup is never listed, and the
 next one reuses its files.
 
-Each backup has its own format version, which equals its cluster's level up to ``FORMAT_MAX``. An
-older program refuses a folder's newer backups, but can still restore the earlier ones. It ignores
-fields that it does not know, so an optional field needs no new format.
+Each backup has its own format version, which follows its cluster's level. An older program refuses
+a folder's newer backups, but can still restore the earlier ones. It ignores fields that it does not
+know, so an optional field needs no new format.
 """
 
 import errno
-import fcntl
-import os
 import re
-import shlex
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass, field, replace
-from hashlib import file_digest, sha256
+from hashlib import sha256
 from pathlib import Path
 from typing import Literal, TypeVar
 
 import msgspec
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
+from node.backup.concurrency import TOMBSTONE, Concurrency, Overtaken
+from node.backup.destination import Destination
+from node.backup.files import Files
+from node.backup.files import file_of as file_of
+from node.backup.records import Damaged as Damaged
+from node.backup.records import Missing, Records, reading_errors
+from node.backup.stores.directory import FOLDERS, DirectoryStore, check_suitable
+from node.backup.stores.encryption import Encrypted, Plain
+from node.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store
 from node.catalog.repositories import is_long_list
 from node.client.disk_map import DiskMap
 from node.client.errors import CommandError, Exit
+from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable
+from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.change import PackRef
-from node.protocol.model.ids import Position, RepoId
+from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
+from node.service.read.incomplete import unfinished_command
 from node.service.repositories.snapshot_reports import Signers
-from node.storage.files import fsync
-from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 
-_JOURNAL = Path(FOLDER_NAME, FILE_NAME)
+KEYS = "keys.json"
+SECRET_CHECK = "secret-check"
+OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix)
+"""All that a backup folder may contain at its top level."""
+FORMAT_MAX = 5
+READS_AT_ONCE = 8
 
-MARKER = "gitquorum-backups-1"
-_OWN_NAMES = (MARKER, "backups", "files", "partial")
-FORMAT_MAX = 4
-"""The highest level that changed what a backup contains."""
-
-_FILE = re.compile(r"files/[0-9a-f]{2}/[0-9a-f]{64}\.(pack|idx|snapshot|lfs|table)")
+_MANIFEST = re.compile(r"backups/([0-9]{1,18})\.json")
 
 Value = TypeVar("Value")
-
-
-class Damaged(Exception):
-    """A file in the folder is missing, or its content differs from what was written."""
-
-    def __init__(self, file: str, flaw: str) -> None:
-        super().__init__(f"{file} {flaw}")
-        self.file = file
-        self.flaw = flaw
 
 
 class NewerFormat(Damaged):
@@ -86,6 +88,32 @@ class Creation:
 
 
 @dataclass(frozen=True, slots=True)
+class Outline:
+    """What later runs and pruning need to know about a snapshot."""
+
+    packs: dict[str, int]
+    """The files of the packs and their indexes, with their sizes."""
+    large_files: dict[str, int]
+    unfinished: str = ""
+    """The command that had not finished writing the repository."""
+    never_uploaded: dict[Digest, str] | None = None
+    """``None`` if the packs have not been searched for pointers."""
+
+    @staticmethod
+    def of(register: Register) -> "Outline":
+        packs = (files_of(each.pack) for each in register.packs.values())
+        return Outline(
+            {file: size for files in packs for file, size in files.items()},
+            {file_of(name, "lfs"): each.file.size_bytes for name, each in register.files.items()},
+            unfinished_command(register) or "",
+        )
+
+    @property
+    def files(self) -> dict[str, int]:
+        return self.packs | self.large_files
+
+
+@dataclass(frozen=True, slots=True)
 class Saved:
     """One repository in a backup."""
 
@@ -98,6 +126,8 @@ class Saved:
     creation: Creation | None = None
     """``None`` in the backups of 0.4.0 and earlier, and if the node lacked that part of the
     history."""
+    outline: Outline | None = None
+    """It saves a request for each repository, so a plain directory does without it."""
 
 
 Reason = Literal["behind", "diverged", "missing", "unfinished", "large files", "unverified"]
@@ -141,6 +171,11 @@ class Backup:
     only_copies: tuple[OnlyCopy, ...] | None = None
     """What pruning must keep (``losses.py``).
     ``None`` if the earlier backups were not compared with the cluster's history."""
+    with_keys: bool = False
+    keys_file: str = ""
+    """The SHA-256 of the saved keys, unless they are in ``keys.json``."""
+    counted: tuple[int, str] | None = field(default=None, compare=False)
+    """The number of repositories and ``contents``, so that a listing need not read the tables."""
 
     @property
     def contents(self) -> str:
@@ -157,6 +192,19 @@ class Backup:
         return RepoId(self.names.get(repository, repository).lower())
 
 
+@dataclass(frozen=True, slots=True)
+class Summary:
+    """One line in the list of backups."""
+
+    number: int
+    at: str
+    repositories: int
+    contents: str
+    missed: Mapping[RepoId, str]
+    cluster_id: str
+    with_keys: bool
+
+
 class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
     sha256: str
     backup: msgspec.Raw
@@ -164,12 +212,8 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 def format_at(level: int) -> int:
-    """Returns the format of the backups of a cluster at this level."""
-    return min(level, FORMAT_MAX)
-
-
-def file_of(digest: str, kind: str) -> str:
-    return f"files/{digest[:2]}/{digest}.{kind}"
+    """Returns the format of the backups of a cluster at this level. Level 5 added none."""
+    return FORMAT_MAX if Feature.BACKUP_STORES.allowed_at(level) else min(level, 4)
 
 
 def files_of(pack: PackRef) -> dict[str, int]:
@@ -180,36 +224,56 @@ def files_of(pack: PackRef) -> dict[str, int]:
     }
 
 
-def needed_by(register: Register) -> Iterator[str]:
-    """Yields the files of the repository's packs, their indexes, and its large files."""
-    yield from (file for each in register.packs.values() for file in files_of(each.pack))
-    yield from (file_of(name, "lfs") for name in register.files)
-
-
 def backup_file(number: int) -> str:
     return f"backups/{number:06}.json"
+
+
+def given_up_file(number: int) -> str:
+    """Returns the record whose existence shows that a backup was removed on purpose."""
+    return f"backups/{number:06}.given-up"
 
 
 class Folder:
     """An open backup folder, for use within ``writing`` or ``reading``.
     File names are relative to it."""
 
-    def __init__(self, path: Path) -> None:
-        self.path = path
+    def __init__(self, where: Path | Destination) -> None:
+        self.destination = Destination.of(where)
+        secret = self.destination.secret
+        self.plain_path = None if secret else self.destination.path
+        """The directory, if its files are not encrypted. Reading those costs next to nothing."""
+        self.store = _store_of(self.destination)
+        self.encryption = Encrypted(secret) if secret else Plain()
+        self.records = Records(self.store, self.encryption)
+        self.stored = Files(self.store, self.encryption, self.plain_path)
+        self.others = Concurrency(self.store, self.records, self.stored)
+        self._next_number: int | None = None
 
-    def numbers(self) -> list[int]:
-        """Returns the numbers of the backups, oldest first."""
-        return sorted(
-            int(file.stem)
-            for file in self.path.glob("backups/*.json")
-            if re.fullmatch("[0-9]+", file.stem)
-        )
+    def close(self) -> None:
+        with closing(self.store):
+            self.stored.close()
+
+    def __str__(self) -> str:
+        return str(self.destination)
 
     @property
     def quoted(self) -> str:
-        """The folder as an argument of a printed command."""
-        plain = str(self.path)
-        return shlex.quote(f"./{plain}" if plain.startswith("-") else plain)
+        """The folder as arguments of a printed command."""
+        return self.destination.quoted
+
+    def numbers(self) -> list[int]:
+        """Returns the numbers of the backups, oldest first."""
+        return [number for number, written_at in self.slots().items() if written_at is not None]
+
+    def slots(self) -> dict[int, float | None]:
+        """Maps the numbers that are taken, in order, to when the store received their manifests.
+        A tombstone has no time."""
+        found = {
+            int(match[1]): None if entry.size_bytes == len(TOMBSTONE) else entry.modified_at
+            for entry in self.records.entries("backups")
+            if (match := _MANIFEST.fullmatch(entry.name))
+        }
+        return dict(sorted(found.items()))
 
     def newest_first(self, below: int | None = None) -> Iterator[tuple[int, Backup]]:
         """Yields the backups that can be read, with their numbers."""
@@ -222,11 +286,14 @@ class Folder:
         """Yields the only copies that ``backup`` lists, except those that were given up. If the
         file of a listed backup has disappeared, the newest earlier backup of the repository takes
         its place."""
+        if not backup.only_copies:
+            return
         numbers = self.numbers()
-        for copy in backup.only_copies or ():
+        given_up = self.given_up()
+        for copy in backup.only_copies:
             if copy.number in numbers:
                 yield copy
-            elif not self.given_up(copy.number).exists():
+            elif given_up_file(copy.number) not in given_up:
                 for number, earlier in self.newest_first(copy.number):
                     saved = earlier.repositories.get(copy.repository)
                     if saved:
@@ -234,89 +301,117 @@ class Folder:
                         yield replace(copy, number=number, name=name, position=saved.position)
                         break
 
-    def given_up(self, number: int) -> Path:
-        """Returns the file whose existence shows that a backup was removed on purpose."""
-        return (self.path / backup_file(number)).with_suffix(".given-up")
+    def given_up(self) -> set[str]:
+        """Returns those results of ``given_up_file`` that exist."""
+        names = (each.name for each in self.records.entries("backups"))
+        return {name for name in names if name.endswith(".given-up")}
+
+    def summaries(self, damaged: dict[int, Damaged] | None = None) -> list[Summary]:
+        """Returns the backups that can be read, oldest first. The others go to ``damaged``."""
+        found = []
+        with ThreadPoolExecutor(READS_AT_ONCE) as threads:
+            reads = {
+                number: threads.submit(self.manifest, backup_file(number))
+                for number in self.numbers()
+            }
+            for number in list(reads):
+                try:
+                    found.append(self._summary(number, reads.pop(number).result()))
+                except Damaged as error:
+                    if damaged is not None and number in self.numbers():
+                        damaged[number] = error
+        return found
+
+    def _summary(self, number: int, manifest: Backup) -> Summary:
+        count, contents = manifest.counted or _counted(self.with_tables(manifest))
+        return Summary(
+            number=number,
+            at=manifest.at,
+            repositories=count,
+            contents=contents,
+            missed=manifest.missed,
+            cluster_id=manifest.cluster_id,
+            with_keys=manifest.with_keys,
+        )
 
     def backup(self, number: int) -> Backup:
         """Raises ``Damaged``."""
-        file = backup_file(number)
+        return self.with_tables(self.manifest(backup_file(number)))
+
+    def manifest(self, record: str) -> Backup:
+        """Returns a backup without what its tables have. Raises ``Damaged``."""
+        file = self.records.stored_name(record)
         try:
-            with self._reading(file):
-                sealed = msgspec.json.decode((self.path / file).read_bytes(), type=_Sealed)
+            sealed = msgspec.json.decode(self.records.read(record), type=_Sealed)
             if sealed.format > FORMAT_MAX:
                 raise NewerFormat(
                     file, f"has format {sealed.format}, which needs a newer version of gitquorum"
                 )
             if sha256(sealed.backup).hexdigest() == sealed.sha256:
-                backup = msgspec.json.decode(sealed.backup, type=Backup)
-                if not backup.tables:
-                    return backup
-                repositories, names = backup.tables
-                return replace(
-                    backup,
-                    repositories=self._table(repositories, Saved),
-                    names=self._table(names, str),
-                )
+                return msgspec.json.decode(sealed.backup, type=Backup)
         except (msgspec.DecodeError, UnicodeError) as error:
             raise Damaged(file, f"cannot be read: {error}") from error
         raise Damaged(file, "does not match its checksum")
 
+    def with_tables(self, manifest: Backup) -> Backup:
+        """Raises ``Damaged``."""
+        if not manifest.tables:
+            return manifest
+        repositories, names = manifest.tables
+        return replace(
+            manifest, repositories=self._table(repositories, Saved), names=self._table(names, str)
+        )
+
     def _table(self, digest: str, kind: type[Value]) -> Mapping[RepoId, Value]:
         file = file_of(digest, "table")
-        self.check(file)
-        with self._reading(file), (self.path / file).open("rb") as lines:
-            rows = map(msgspec.json.decode, lines)
-            return DiskMap(kind, ((key, msgspec.convert(value, kind)) for key, value in rows))
+        rows = map(msgspec.json.Decoder(tuple[RepoId, kind]).decode, self.lines(file))  # type: ignore[valid-type]
+        try:
+            return DiskMap(kind, rows)
+        except (msgspec.DecodeError, UnicodeError) as error:
+            raise Damaged(self.stored.stored_name(file), f"cannot be read: {error}") from error
 
     def _put_table(self, table: Mapping[RepoId, object]) -> str:
         return self.put((msgspec.json.encode(row) + b"\n" for row in table.items()), "table")
 
     def files(self) -> Iterator[str]:
-        """Yields all files that could belong to a backup.
-        Skips symlinked folders, so ``--keep`` deletes no foreign files."""
-        found = (file for file in self.path.glob("files/*/*") if not file.parent.is_symlink())
-        return filter(_FILE.fullmatch, (str(file.relative_to(self.path)) for file in found))
+        """Yields the stored names of all files that could belong to a backup."""
+        return (each.name for each in self.stored.entries())
 
     def has(self, wanted: PackRef | LargeFile) -> bool:
-        """Whether the files exist with the expected sizes. Only ``check`` reads their contents."""
-        if isinstance(wanted, PackRef):
-            sizes = files_of(wanted)
-        else:
-            sizes = {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
-        found = ((self.path / file, size) for file, size in sizes.items())
-        return all(path.is_file() and path.stat().st_size == size for path, size in found)
+        """Whether the files exist with the expected sizes. Their contents are not read."""
+        return all(self.stored.has(file, size) for file, size in _sizes(wanted).items())
 
-    def check(self, file: str) -> int:
-        """Verifies a file's checksum and returns its size. Raises ``Damaged``."""
-        with self._reading(file), (self.path / file).open("rb") as opened:
-            if file_digest(opened, "sha256").hexdigest() != Path(file).stem:
-                raise Damaged(file, "does not match its checksum")
-            return opened.tell()
+    def can_reuse(self, wanted: PackRef | LargeFile) -> bool:
+        """Like ``has``, for a new backup that will then refer to the files."""
+        return all(self.stored.can_reuse(file, size) for file, size in _sizes(wanted).items())
 
-    @contextmanager
-    def _reading(self, file: str) -> Iterator[None]:
-        try:
-            yield
-        except FileNotFoundError as error:
-            raise Damaged(file, "is missing") from error
-        except OSError as error:
-            raise Damaged(file, f"cannot be read: {error.strerror}") from error
+    def lines(self, file: str) -> Iterator[bytes]:
+        """Verifies a file's checksum, and then yields its lines. Raises ``Damaged``."""
+        path = self.stored.local(file)
+        with reading_errors(file), path.open("rb") as opened:
+            yield from opened
 
-    def put(self, chunks: Iterable[bytes], kind: str, expected: str = "") -> str:
+    def put(
+        self, chunks: Iterable[bytes], kind: str, expected: str = "", size_bytes: int = 0
+    ) -> str:
         """Stores a file, unless its SHA-256 differs from ``expected``.
         Returns the actual SHA-256."""
-        digest = self._write(chunks)
-        if expected in ("", digest):
-            target = self.path / file_of(digest, kind)
-            target.parent.mkdir(0o700, exist_ok=True)
-            self._partial.replace(target)
-        return digest
+        return self.stored.put(chunks, kind, expected, size_bytes)
+
+    def begin(self) -> None:
+        """Chooses the number of a new backup. It must precede the reading of the last one."""
+        self._next_number = max(self.slots(), default=0) + 1
+        if self.store.is_shared:
+            self.stored.relied_on.clear()
+            self.others.look()
 
     def add(self, backup: Backup, level: int = LOWEST) -> int:
-        """Syncs the backup's files to disk, and then publishes the backup.
-        Returns the backup's number."""
-        if is_long_list(level, len(backup.repositories)):
+        """Syncs the backup's files, and then publishes the backup. Returns the backup's number.
+        Raises ``Overtaken``."""
+        number = self._next_number or max(self.slots(), default=0) + 1
+        self._next_number = None
+        backup = replace(backup, counted=_counted(backup))
+        if is_long_list(level, len(backup.repositories)) or not self.plain_path:
             tables = self._put_table(backup.repositories), self._put_table(backup.names)
             backup = replace(backup, repositories={}, names={}, tables=tables)
         else:
@@ -325,72 +420,98 @@ class Folder:
                 repositories=dict(backup.repositories.items()),
                 names=dict(backup.names.items()),
             )
-        for folder in (*self.path.glob("files/*"), self.path / "files", self.path):
-            fsync(folder)
-        # An unreadable parent needs no sync: this command did not create the folder.
-        with suppress(PermissionError):
-            fsync(self.path.resolve().parent)
-        number = max(self.numbers(), default=0) + 1
+        self.store.sync("files")
         content = msgspec.json.encode(backup)
         sealed = _Sealed(sha256(content).hexdigest(), msgspec.Raw(content), format_at(level))
-        self._write([msgspec.json.encode(sealed)])
-        self._partial.replace(self.path / backup_file(number))
-        fsync(self.path / "backups")
+        self._publish(number, msgspec.json.encode(sealed))
+        self.store.sync("backups")
         return number
 
-    @property
-    def _partial(self) -> Path:
-        return self.path / "partial" / "file"
+    def _publish(self, number: int, manifest: bytes) -> None:
+        """The manifest's request is not retried, because its first success may have been pruned."""
+        if self.store.is_shared:
+            self.others.claim(number, manifest)
+            if max(self.slots(), default=0) >= number:
+                raise Overtaken
+        try:
+            if self.records.create(backup_file(number), manifest, retry=False):
+                return
+        except BucketUnavailable:
+            with suppress(Damaged):
+                if self.records.read(backup_file(number)) == manifest:
+                    return
+        raise Overtaken
 
-    def _write(self, chunks: Iterable[bytes]) -> str:
-        digest = sha256()
-        self._partial.unlink(missing_ok=True)  # a leftover file may be a link
-        with open(
-            self._partial, "xb", opener=lambda path, flags: os.open(path, flags, 0o600)
-        ) as file:
-            for chunk in chunks:
-                digest.update(chunk)
-                file.write(chunk)
-            file.flush()
-            os.fsync(file.fileno())
-        return digest.hexdigest()
+    def check_writable(self, level: int) -> None:
+        """Raises ``CommandError`` if a cluster at this level cannot safely back up here."""
+        if not self.plain_path:
+            what = "an encrypted backup" if self.destination.path else "a backup in a bucket"
+            refusal = Feature.BACKUP_STORES.refusal(what, level)
+            if refusal:
+                raise CommandError(refusal, Exit.USAGE)
+        if self.store.is_shared:
+            with suppress(FileExistsError):
+                with self.store.creating(_marker_of(self.destination), 0):
+                    pass
+                raise CommandError(
+                    f"{self} ignores conditional writes (If-None-Match), so one backup could "
+                    "overwrite another: use a newer version of the S3 server, or another one"
+                )
+
+
+def _counted(backup: Backup) -> tuple[int, str]:
+    return len(backup.repositories), backup.contents
+
+
+def _sizes(wanted: PackRef | LargeFile) -> dict[str, int]:
+    if isinstance(wanted, PackRef):
+        return files_of(wanted)
+    return {file_of(wanted.sha256, "lfs"): wanted.size_bytes}
+
+
+def _store_of(destination: Destination) -> Store:
+    if destination.path:
+        return DirectoryStore(destination.path)
+    from node.backup.stores.bucket import BucketStore  # importing botocore costs time and memory
+
+    return BucketStore(destination)
+
+
+def _marker_of(destination: Destination) -> str:
+    return ENCRYPTED_MARKER if destination.secret else MARKER
+
+
+def is_encrypted(directory: Path) -> bool:
+    return ENCRYPTED_MARKER in DirectoryStore(directory).markers()
 
 
 @contextmanager
-def writing(path: Path) -> Iterator[Folder]:
-    """Locks the folder exclusively, and initializes it if it is new or empty.
+def writing(where: Path | Destination) -> Iterator[Folder]:
+    """Initializes the folder if it is new or empty, and locks a directory exclusively.
     Raises ``CommandError``."""
-    if os.path.isfile(path):
-        raise CommandError(f"{path} is a file: specify a new or an empty folder", Exit.USAGE)
-    parents = Path(os.path.realpath(path)).parents
-    data = next((each for each in parents if os.path.isfile(each / _JOURNAL)), None)
-    if data:
-        raise CommandError(
-            f"{data} is a node's data directory; a backup there would be lost with the node: "
-            "use another disk",
-            Exit.USAGE,
-        )
-    try:
-        path.mkdir(0o700, parents=True, exist_ok=True)
-        found = set(os.listdir(path)) - {"lost+found"}
-        if found and MARKER not in found:
+    destination = Destination.of(where)
+    if destination.path:
+        check_suitable(destination.path)
+    with _connected(destination) as folder:
+        try:
+            is_new = folder.store.is_empty()
+            if not is_new and not _is_marked(folder):
+                raise CommandError(
+                    f"{folder} is not empty and is not a backup folder: "
+                    "specify a new or an empty folder",
+                    Exit.USAGE,
+                )
+            create = is_new or not folder.store.is_shared
+            with folder.store.opened(_marker_of(destination), create=create, alone=True):
+                _check_secret(folder, create=True)
+                yield folder
+        except OSError as error:
+            is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+            advice = _making_room(folder) if is_full else "check the folder"
             raise CommandError(
-                f"{path} is not empty and is not a backup folder: specify a new or an empty folder",
-                Exit.USAGE,
-            )
-        with _locked(path, os.O_RDWR | os.O_CREAT, fcntl.LOCK_EX):
-            for name in ("backups", "files", "partial"):
-                (path / name).mkdir(0o700, exist_ok=True)
-            try:
-                yield Folder(path)
-            finally:
-                (path / "partial" / "file").unlink(missing_ok=True)
-    except OSError as error:
-        is_full = error.errno in (errno.ENOSPC, errno.EDQUOT)
-        advice = _making_room(Folder(path)) if is_full else "check the folder"
-        raise CommandError(
-            f"{path} cannot be written: {error.strerror}; earlier backups are intact; {advice}"
-        ) from error
+                f"{folder} cannot be written: {error.strerror}; "
+                f"earlier backups are intact; {advice}"
+            ) from error
 
 
 def _making_room(folder: Folder) -> str:
@@ -404,40 +525,72 @@ def _making_room(folder: Folder) -> str:
 
 
 @contextmanager
-def reading(path: Path, *, alone: bool = False) -> Iterator[Folder]:
-    """Opens the folder without writing to it, so the disk may be full or read-only. ``alone``
-    excludes all other commands. Raises ``CommandError``."""
-    if not (path / MARKER).is_file():
-        raise CommandError(
-            f"{path} is not a backup folder: specify a folder created by gitquorum backup",
-            Exit.NOT_FOUND,
-        )
-    flags = os.O_RDWR if alone else os.O_RDONLY
-    kind = fcntl.LOCK_EX if alone else fcntl.LOCK_SH
-    with _locked(path, flags, kind):
-        folder = Folder(path)
-        if not folder.numbers():
-            raise CommandError(f"{path} contains no completed backup", Exit.NOT_FOUND)
-        yield folder
+def reading(where: Path | Destination, *, alone: bool = False) -> Iterator[Folder]:
+    """Opens the folder without writing to it, so the disk may be full or read-only. In a directory,
+    ``alone`` excludes all other commands. Raises ``CommandError``."""
+    with _connected(Destination.of(where)) as folder:
+        if not _is_marked(folder):
+            raise CommandError(
+                f"{folder} is not a backup folder: specify a folder created by gitquorum backup",
+                Exit.NOT_FOUND,
+            )
+        with folder.store.opened(_marker_of(folder.destination), create=False, alone=alone):
+            if not folder.numbers():
+                raise CommandError(f"{folder} contains no completed backup", Exit.NOT_FOUND)
+            _check_secret(folder, create=False)
+            yield folder
 
 
 @contextmanager
-def _locked(path: Path, flags: int, kind: int) -> Iterator[None]:
-    is_foreign_to_root = os.geteuid() == 0 and path.stat().st_uid != 0
-    if is_foreign_to_root and any((path / name).is_symlink() for name in _OWN_NAMES):
-        raise CommandError(
-            f"{path} belongs to another user and contains a symbolic link, so root does not use it"
-        )
-    descriptor = os.open(path / MARKER, flags, 0o600)
-    try:
+def _connected(destination: Destination) -> Iterator[Folder]:
+    """A bucket's error becomes a ``CommandError`` only here, so that no caller blames it on one
+    repository or one file."""
+    with closing(Folder(destination)) as folder:
         try:
-            fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise CommandError(
-                f"another gitquorum command is using {path}: "
-                "try again when that command has finished",
-                Exit.UNAVAILABLE,
-            ) from error
-        yield
-    finally:
-        os.close(descriptor)
+            yield folder
+        except BucketUnavailable as error:
+            advice = "check the endpoint and the network, and run it again"
+            raise CommandError(f"{folder}: {error}; {advice}", Exit.UNAVAILABLE) from error
+        except BucketFailed as error:
+            if isinstance(error, BucketRefused) and error.code == "NoSuchBucket":
+                advice = "check its name and the endpoint, or create it"
+                problem = f"{folder}: the bucket does not exist; {advice}"
+                raise CommandError(problem, Exit.NOT_FOUND) from error
+            raise CommandError(f"{folder}: {error}") from error
+
+
+def _is_marked(folder: Folder) -> bool:
+    """Raises ``CommandError`` if the folder is encrypted and no secret was given, or the reverse.
+    The marker never decides, because anyone who can write could then pass off a plain backup."""
+    markers = folder.store.markers()
+    if not markers or _marker_of(folder.destination) in markers:
+        return bool(markers)
+    if folder.destination.secret:
+        problem = (
+            f"{folder} is not encrypted, but a secret was given. Encrypted backups need a new "
+            "folder. If you have made this one without a secret, use --no-encryption"
+        )
+    else:
+        problem = f"{folder} is encrypted: name its secret with --secret-file"
+    raise CommandError(problem, Exit.USAGE)
+
+
+def _check_secret(folder: Folder, *, create: bool) -> None:
+    """A manifest proves the secret too, so the loss of one small record locks nobody out."""
+    if not folder.destination.secret:
+        return
+    numbers = folder.numbers()
+    if create and not numbers:
+        try:
+            folder.records.read(SECRET_CHECK)
+        except Missing:
+            folder.records.create(SECRET_CHECK, b"")
+        except Damaged:
+            pass
+    for record in (SECRET_CHECK, *map(backup_file, reversed(numbers))):
+        with suppress(Damaged):
+            folder.records.read(record)
+            return
+    raise CommandError(
+        f"the secret does not belong to {folder}: use the one with which it was created", Exit.USAGE
+    )

@@ -7,7 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from node.backup.folder import Folder, Saved, file_of, files_of
+from node.backup.files import CACHE_BYTES_MAX
+from node.backup.folder import Damaged, Folder, Saved, file_of, files_of
 from node.backup.proof import pages_in
 from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists
 from node.client.disk_lists import lists_of
@@ -50,27 +51,31 @@ class Objects(LocalRepository):
 def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
     """Checks every pack first. Raises ``Damaged``."""
     packs = [each.pack for each in register.packs.values()]
-    for file in (file for pack in packs for file in files_of(pack)):
-        folder.check(file)
-    with linked(folder, packs, register.object_format) as objects:
+    with linked(folder, packs, register.object_format, checked=True) as objects:
         yield objects
 
 
 @contextmanager
 def linked(
-    folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat
+    folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat, *, checked: bool = False
 ) -> Iterator[Objects]:
-    """Creates a temporary repository that links to the packs. The packs are not verified."""
+    """Creates a temporary repository that links to the packs. With ``checked``, an unsound pack
+    raises ``Damaged``. Otherwise it raises ``CommandError``, here or when git reads it."""
     with ExitStack() as stack:
         with temporary_writes():
             objects = Objects(
                 Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="gitquorum-restore-")))
             )
             objects.create(object_format)
-            for pack in packs:
-                for file in files_of(pack):
-                    link = Path(objects.path, "objects", "pack", pack.name + Path(file).suffix)
-                    link.symlink_to((folder.path / file).absolute())
+        for pack in packs:
+            for file in files_of(pack):
+                link = Path(objects.path, "objects", "pack", pack.name + Path(file).suffix)
+                try:
+                    folder.stored.link(file, link, checked=checked)
+                except Damaged as error:
+                    if checked:
+                        raise
+                    raise CommandError(str(error)) from error
         yield objects
 
 
@@ -79,10 +84,8 @@ def lists_in(folder: Folder, saved: Saved, access: Register) -> Lists:
     Raises ``Damaged`` and ``CommandError``."""
     if ENABLED_TAG not in access.refs:
         return Lists()
-    with (
-        objects_of(folder, access) as objects,
-        (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines,
-    ):
+    with objects_of(folder, access) as objects:
+        lines = folder.lines(file_of(saved.snapshot, "snapshot"))
         tags = (
             (tag, oid)
             for page in pages_in(lines)
@@ -90,6 +93,42 @@ def lists_in(folder: Folder, saved: Saved, access: Register) -> Lists:
             if tag.startswith(LIST_PREFIXES)
         )
         return lists_of(tags, lambda oids: dict(zip(oids, objects.blobs(list(oids)), strict=True)))
+
+
+class PointerSearch:
+    """Runs ``unlisted_pointers`` on a few packs at a time. A pack that is added right after it was
+    stored need not be downloaded again."""
+
+    def __init__(self, folder: Folder, register: Register) -> None:
+        self._folder = folder
+        self._register = register
+        self._added: set[str] = set()
+        self._waiting: list[PackRef] = []
+        self._found: dict[str, Digest] = {}
+        self._failure: CommandError | None = None
+
+    def add(self, pack: PackRef) -> None:
+        if pack.name in self._added:
+            return
+        self._added.add(pack.name)
+        self._waiting.append(pack)
+        if sum(each.size_bytes for each in self._waiting) >= CACHE_BYTES_MAX // 2:
+            self._search()
+
+    def result(self) -> dict[str, Digest]:
+        """Raises ``CommandError`` if git could not read a pack."""
+        self._search()
+        if self._failure:
+            raise self._failure
+        return self._found
+
+    def _search(self) -> None:
+        packs = self._waiting[::-1]  # those that were stored last are still at hand
+        self._waiting = []
+        try:
+            self._found |= unlisted_pointers(self._folder, self._register, packs)
+        except CommandError as error:
+            self._failure = error
 
 
 def unlisted_pointers(

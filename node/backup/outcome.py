@@ -1,10 +1,10 @@
 """The result of making a backup, and the one rule for whether it counts as complete."""
 
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Literal
 
-from node.backup.folder import Backup, Folder
+from node.backup.destination import Destination
+from node.backup.folder import Backup
 from node.backup.losses import LOST
 from node.backup.prune import Pruned
 from node.backup.retention import Protected
@@ -24,7 +24,7 @@ class LackingFile:
 
 @dataclass(frozen=True, slots=True)
 class BackupOutcome:
-    path: Path
+    destination: Destination
     number: int
     backup: Backup
     packs_copied: int
@@ -40,11 +40,20 @@ class BackupOutcome:
     """The repositories with large files that no node could send."""
     unsearched: list[str]
     """The repositories whose saved packs git could not read."""
+    notices: list[str]
+    """The lines that say which backups are protected, and which repositories no backup has now."""
+    prune_error: str | None
+    """Why old backups were not removed."""
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether the backup has all that the cluster has."""
+        return not (self.backup.missed or self.incomplete or self.unsearched)
 
     def check(self) -> None:
         """Raises ``CommandError`` if the backup lacks anything, or the cluster has lost changes."""
         name = f"backup {self.number}"
-        folder = Folder(self.path).quoted
+        folder = self.destination.quoted
         for copy in self.only_copies:
             if copy.reason in LOST:
                 raise CommandError(
@@ -61,3 +70,7 @@ class BackupOutcome:
         if self.unsearched:
             problem = f"git cannot read {', '.join(self.unsearched)} in {name}"
             raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")
+        if self.prune_error:
+            raise CommandError(
+                f"{name} is complete, but no old backup was removed: {self.prune_error}"
+            )

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Damaged, Folder, Saved, file_of
+from node.backup.folder import Backup, Damaged, Folder, Outline, Saved, file_of
 from node.catalog.repositories import ENTRY_PREFIX
 from node.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage
@@ -78,22 +78,26 @@ def value_of(folder: Folder, backup: Backup, repository: RepoId) -> Register:
     return saved_value(folder, repository, backup.repositories[repository], backup.signers)
 
 
+def outline_of(folder: Folder, backup: Backup, repository: RepoId) -> Outline:
+    """Reads the snapshot only if the backup has no outline of it. Raises ``Damaged``."""
+    outline = backup.repositories[repository].outline
+    return outline or Outline.of(value_of(folder, backup, repository))
+
+
 def base_of(folder: Folder, saved: Saved) -> Position | None:
     """Returns the position before the last change of a snapshot that has been verified."""
-    with (folder.path / file_of(saved.snapshot, "snapshot")).open("rb") as lines:
-        outline = next(pages_in(lines)).outline
+    outline = next(pages_in(folder.lines(file_of(saved.snapshot, "snapshot")))).outline
     return outline.entry.change.base if outline else None
 
 
 def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signers) -> Register:
     """Raises ``Damaged``."""
     file = file_of(saved.snapshot, "snapshot")
-    folder.check(file)
+    name = folder.stored.stored_name(file)
     try:
-        with (folder.path / file).open("rb") as lines:
-            register = value_in(lines, repository, signers)
+        register = value_in(folder.lines(file), repository, signers)
     except HistoryRefused as error:
-        raise Damaged(file, f"failed verification: {error}") from error
+        raise Damaged(name, f"failed verification: {error}") from error
     if register.position != saved.position:
-        raise Damaged(file, f"is not version {saved.position.version}")
+        raise Damaged(name, f"is not version {saved.position.version}")
     return register

@@ -1,22 +1,40 @@
 """Removes old backups, and then the files that no remaining backup refers to.
 
-Pruning writes no data, so it works on a full disk. It may be killed at any point: a backup leaves
-the list durably before any of its files is removed, and the next run removes the files that are
-left.
+In a directory, pruning writes no data, so it works on a full disk. In a bucket, it runs beside
+backups and other pruners (``concurrency.py``). It may be killed at any point: a backup leaves the
+list durably before any of its files is removed, and the next run removes the files that are left.
 """
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from pathlib import Path
 
-from node.backup.folder import Damaged, Folder, backup_file, file_of, needed_by, reading
+from node.backup.concurrency import TOMBSTONE
+from node.backup.destination import Destination
+from node.backup.files import first_generation
+from node.backup.folder import (
+    Backup,
+    Damaged,
+    Folder,
+    NewerFormat,
+    backup_file,
+    file_of,
+    given_up_file,
+    reading,
+)
 from node.backup.notes import Notes
-from node.backup.proof import value_of
-from node.backup.retention import Protected, protected
+from node.backup.proof import outline_of
+from node.backup.retention import Keep, Protected, protected
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.wording import SHOWN_MAX, some
-from node.storage.files import fsync
+
+CONDEMNED_MAX = 5000
+"""How many files a pruner announces at a time."""
+ATTEMPTS_MAX = 5
+"""How often a pruner starts over because another one has removed what it was reading."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -33,74 +51,216 @@ class Pruned:
 
 
 def prune_backups(
-    path: Path, keep: int, give_up: Collection[int] = (), *, dry_run: bool = False
-) -> Pruned:
-    """Keeps the last ``keep`` backups, and the protected ones that are not given up."""
+    where: Path | Destination, keep: Keep, give_up: Collection[int] = (), *, dry_run: bool = False
+) -> tuple[Pruned, list[str]]:
+    """Keeps what ``keep`` asks for, and the protected backups that are not given up.
+    Returns the result and its ``notices``."""
     try:
-        with reading(path, alone=not dry_run) as folder:
-            return remove_old(folder, keep, give_up, dry_run=dry_run)
+        with reading(where, alone=not dry_run) as folder:
+            pruned = remove_old(folder, keep, give_up, dry_run=dry_run)
+            return pruned, list(notices(folder, pruned.protected, pruned.last_copies))
     except OSError as error:
         raise CommandError(
-            f"{path} cannot be pruned: {error.strerror}; check the folder, and run it again"
+            f"{where} cannot be pruned: {error.strerror}; check the folder, and run it again"
         ) from error
 
 
 def remove_old(
-    folder: Folder, keep: int, give_up: Collection[int] = (), *, dry_run: bool = False
+    folder: Folder, keep: Keep, give_up: Collection[int] = (), *, dry_run: bool = False
 ) -> Pruned:
     """Removes nothing if the files of the remaining backups cannot be determined.
-    Raises ``CommandError`` and ``OSError``."""
-    numbers = folder.numbers()
-    unknown = [
-        each for each in give_up if each > numbers[-1] and not folder.given_up(each).exists()
-    ]
-    if unknown:
+    Raises ``CommandError``, ``OSError`` and ``BucketFailed``."""
+    if not (dry_run or folder.store.can_delete()):
         raise CommandError(
-            f"there is no backup {unknown[0]}; see: gitquorum backup verify {folder.quoted}",
-            Exit.NOT_FOUND,
+            f"these credentials may not delete in {folder} (s3:DeleteObject); "
+            "run gitquorum backup prune with credentials that may"
         )
-    rest = [number for number in numbers if number not in give_up]
-    if not rest:
-        raise CommandError(
-            "--give-up would leave no backup; to remove all, delete the folder", Exit.USAGE
-        )
-    needed: DiskMap[str, bool] = disk_set()
-    number = rest[-1]
-    try:
-        reasons = protected(folder, rest, keep)
-        kept = sorted({*rest[-keep:], *(each.number for each in reasons)})
-        for number in kept:
-            _add_needed(folder, number, needed)
-    except Damaged as error:
-        options = " ".join(f"--give-up {each}" for each in (*give_up, number))
-        advice = (
-            f"to remove backup {number}, run: "
-            f"gitquorum backup prune {folder.quoted} --keep {keep} {options}"
-        )
-        raise CommandError(
-            f"{error}; see: gitquorum backup verify {folder.quoted}; {advice}"
-        ) from error
-    removed = [number for number in numbers if number not in kept]
-    unneeded = DiskMap(
-        int, ((file, _size(folder.path / file)) for file in folder.files() if file not in needed)
-    )
-    size_bytes = sum(size for _, size in unneeded.items()) + sum(
-        _size(folder.path / backup_file(each)) for each in removed
-    )
-    pruned = Pruned(
-        removed, kept, reasons, _last_copies(folder, removed), len(unneeded), size_bytes
-    )
+    for attempts_left in reversed(range(ATTEMPTS_MAX)):
+        pruning = _Pruning(folder, give_up)
+        try:
+            pruned = pruning.plan(keep)
+        except CommandError:
+            if not (attempts_left and pruning.is_outdated()):
+                raise
+        else:
+            if not (attempts_left and pruning.is_outdated()):
+                break
     if not dry_run:
-        _remove(folder, pruned, give_up, unneeded)
+        pruning.remove(pruned)
     return pruned
 
 
+class _Pruning:
+    """Works from one listing of the backups. It never removes a backup that is newer than that."""
+
+    def __init__(self, folder: Folder, give_up: Collection[int]) -> None:
+        self._folder = folder
+        self._give_up = give_up
+        self._slots = folder.slots()
+        self._numbers = [number for number, at in self._slots.items() if at is not None]
+        self._last_slot = max(self._slots, default=0)
+        self._needed: DiskMap[str, bool] = disk_set()
+        """The stored names of first generations."""
+        self._examined: DiskMap[str, bool] = disk_set()
+        """The records and snapshots whose files are in ``_needed``."""
+        self._unneeded: Mapping[str, int] = {}
+        folder.store.refresh()
+
+    def is_outdated(self) -> bool:
+        """Whether another pruner has removed a backup, which may have seemed damaged here."""
+        return not set(self._numbers) <= set(self._folder.numbers())
+
+    def plan(self, keep: Keep) -> Pruned:
+        folder = self._folder
+        rest = self._not_given_up()
+        number = rest[-1]
+        try:
+            wanted = keep.among(folder, rest)
+            reasons = protected(folder, rest, wanted)
+            kept = sorted({*wanted, *(each.number for each in reasons)})
+            for number in kept:
+                self._add_needed(backup_file(number))
+        except Damaged as error:
+            options = " ".join(f"--give-up {each}" for each in (*self._give_up, number))
+            advice = (
+                f"to remove backup {number}, run: "
+                f"gitquorum backup prune {folder.quoted} {keep.options} {options}"
+            )
+            raise CommandError(
+                f"{error}; see: gitquorum backup verify {folder.quoted}; {advice}"
+            ) from error
+        removed = [number for number in self._numbers if number not in kept]
+        self._unneeded = DiskMap(int, self._find_unneeded())
+        manifests = set(map(backup_file, removed))
+        size_bytes = sum(size for _, size in self._unneeded.items())
+        size_bytes += sum(
+            each.size_bytes for each in folder.records.entries("backups") if each.name in manifests
+        )
+        last_copies = _last_copies(folder, removed)
+        return Pruned(removed, kept, reasons, last_copies, len(self._unneeded), size_bytes)
+
+    def _not_given_up(self) -> list[int]:
+        folder = self._folder
+        newest = max(self._numbers, default=0)
+        for number in self._give_up:
+            if number > newest and given_up_file(number) not in folder.given_up():
+                raise CommandError(
+                    f"there is no backup {number}; see: gitquorum backup list {folder.quoted}",
+                    Exit.NOT_FOUND,
+                )
+        rest = [number for number in self._numbers if number not in self._give_up]
+        if not rest:
+            raise CommandError(
+                "--give-up would leave no backup; to remove all, delete the folder", Exit.USAGE
+            )
+        return rest
+
+    def _add_needed(self, record: str) -> None:
+        """Raises ``Damaged``."""
+        if record in self._examined:
+            return
+        folder = self._folder
+        backup = folder.with_tables(folder.manifest(record))
+        for file in self._files_of(backup):
+            self._needed[folder.stored.stored_name(file)] = True
+        self._examined[record] = True
+
+    def _files_of(self, backup: Backup) -> Iterator[str]:
+        yield from (file_of(table, "table") for table in backup.tables or ())
+        if backup.keys_file:
+            yield file_of(backup.keys_file, "keys")
+        for key, saved in backup.repositories.items():
+            if saved.snapshot not in self._examined:
+                yield file_of(saved.snapshot, "snapshot")
+                yield from (saved.outline or outline_of(self._folder, backup, key)).files
+                self._examined[saved.snapshot] = True
+
+    def _find_unneeded(self) -> Iterator[tuple[str, int]]:
+        """In a bucket, a file that is newer than all backups may belong to a run in progress.
+        Leaving it only saves that run from starting over, so safety does not rest on the times."""
+        newest_at = max(at for at in self._slots.values() if at is not None)
+        for entry in self._folder.stored.entries():
+            is_recent = self._folder.store.is_shared and entry.modified_at > newest_at
+            if not is_recent and first_generation(entry.name) not in self._needed:
+                yield entry.name, entry.size_bytes
+
+    def remove(self, pruned: Pruned) -> None:
+        folder = self._folder
+        self._remove_manifests(pruned)
+        # Otherwise a removed backup could reappear after a power cut, without its files.
+        folder.store.sync("backups")
+        names = iter(self._unneeded)
+        while batch := list(islice(names, CONDEMNED_MAX)):
+            self._remove_files(batch)
+        Notes(folder).keep_only(folder.numbers())
+        markers = folder.given_up()
+        for summary in folder.summaries() if markers else ():
+            with suppress(Damaged):
+                copies = folder.manifest(backup_file(summary.number)).only_copies or ()
+                markers -= {given_up_file(copy.number) for copy in copies}
+        for marker in markers:
+            folder.records.delete(marker)
+
+    def _remove_manifests(self, pruned: Pruned) -> None:
+        """In a bucket, the last number and contested ones stay taken."""
+        folder = self._folder
+        store = folder.store
+        taken = {self._last_slot, *folder.others.contested()} if store.is_shared else set()
+        for number in pruned.removed:
+            manifest = folder.records.stored_name(backup_file(number))
+            if number in self._give_up:
+                store.mark(folder.records.stored_name(given_up_file(number)), manifest)
+            if number in taken:
+                store.overwrite(manifest, TOMBSTONE)
+            else:
+                store.delete(manifest)
+        for claim, number in folder.others.claims().items():
+            if number <= self._last_slot and number not in pruned.kept:
+                folder.records.delete(claim)
+
+    def _remove_files(self, names: Sequence[str]) -> None:
+        folder = self._folder
+        if not folder.store.is_shared:
+            for name in names:
+                folder.store.delete(name)
+            return
+        try:
+            with folder.others.condemning(names):
+                self._add_newcomers()
+                for name in names:
+                    if first_generation(name) not in self._needed:
+                        folder.store.delete(name)
+        except Damaged as error:
+            raise CommandError(f"{error}; see: gitquorum backup verify {folder.quoted}") from error
+
+    def _add_newcomers(self) -> None:
+        """Adds the files of the runs that have claimed or added a backup since the listing. A run
+        whose claim cannot be read has lost its tables, and will start over."""
+        folder = self._folder
+        folder.store.refresh()
+        for claim, number in folder.others.claims().items():
+            try:
+                if number > self._last_slot:
+                    self._add_needed(claim)
+            except NewerFormat:
+                raise
+            except Damaged:
+                continue
+        folder.store.refresh()
+        for number in folder.numbers():
+            try:
+                if number > self._last_slot:
+                    self._add_needed(backup_file(number))
+            except Damaged:
+                if number in folder.numbers():
+                    raise
+
+
 def notices(
-    path: Path, reasons: Collection[Protected], last_copies: Sequence[str]
+    folder: Folder, reasons: Collection[Protected], last_copies: Sequence[str]
 ) -> Iterator[str]:
     """Yields the lines that say which backups are protected and how to end that, and which
     repositories no backup has now."""
-    folder = Folder(path)
     if last_copies:
         yield f"only the removed backups had: {some(last_copies)}"
     yield from map(str, list(reasons)[:SHOWN_MAX])
@@ -111,7 +271,7 @@ def notices(
         for each in reasons
     ):
         yield f"to restore it, run: gitquorum restore {folder.quoted}"
-    interrupted = Notes(folder).interrupted()
+    interrupted = Notes(folder).interrupted() if reasons else {}
     for number in (
         each.number
         for each in reasons
@@ -127,16 +287,6 @@ def notices(
         )
 
 
-def _add_needed(folder: Folder, number: int, needed: DiskMap[str, bool]) -> None:
-    backup = folder.backup(number)
-    needed.update((file_of(table, "table"), True) for table in backup.tables or ())
-    for key, saved in backup.repositories.items():
-        file = file_of(saved.snapshot, "snapshot")
-        if file not in needed:
-            needed[file] = True
-            needed.update((each, True) for each in needed_by(value_of(folder, backup, key)))
-
-
 def _last_copies(folder: Folder, removed: Collection[int]) -> list[str]:
     """Returns the names of the repositories that no remaining backup has, by ID or by name."""
     staying: DiskMap[str, bool] = disk_set()
@@ -150,32 +300,3 @@ def _last_copies(folder: Folder, removed: Collection[int]) -> list[str]:
     return sorted(
         {name for key, name in leaving.items() if key not in staying and name not in staying}
     )
-
-
-def _remove(
-    folder: Folder, pruned: Pruned, give_up: Collection[int], unneeded: Mapping[str, int]
-) -> None:
-    for number in pruned.removed:
-        if number in give_up:
-            (folder.path / backup_file(number)).replace(folder.given_up(number))
-        else:
-            (folder.path / backup_file(number)).unlink()
-    # Otherwise a removed backup could reappear after a power cut, without its files.
-    fsync(folder.path / "backups")
-    for file in unneeded:
-        (folder.path / file).unlink()
-    (folder.path / "partial" / "file").unlink(missing_ok=True)
-    Notes(folder).keep_only(pruned.kept)
-    markers = set(folder.path.glob("backups/*.given-up"))
-    if markers:
-        listed = {
-            folder.given_up(copy.number)
-            for _, backup in folder.newest_first()
-            for copy in backup.only_copies or ()
-        }
-        for marker in markers - listed:
-            marker.unlink()
-
-
-def _size(file: Path) -> int:
-    return file.lstat().st_size

@@ -16,8 +16,9 @@ restored under another name.
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import count
+from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.answers.outcomes import Created
@@ -467,23 +468,17 @@ class Rebuild:
         self._rights.protections.finish(name, digest)
 
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
-        paths = {str(each.sha256): file_of(each.sha256, "lfs") for each in files}
-        whole = {
-            sha256: self._folder.path / file
-            for sha256, file in paths.items()
-            if self._is_intact(name, sha256, file)
-        }
-        upload_all(self._source.url, name, whole, self._reporter)
+        due = {str(each.sha256): partial(self._intact, name, each.sha256) for each in files}
+        upload_all(self._source.url, name, due, self._reporter)
 
-    def _is_intact(self, name: RepoId, sha256: str, file: str) -> bool:
+    def _intact(self, name: RepoId, sha256: str) -> Path | None:
         try:
-            self._folder.check(file)
+            return self._folder.stored.local(file_of(sha256, "lfs"))
         except Damaged as error:
             self._reporter.warning(f"{name} is restored without a large file: {error}")
             self._report.left_out.append(f"{name}: large file {sha256}")
             self._report.lacking += 1
-            return False
-        return True
+            return None
 
     def _create(self, key: RepoId, wanted: Register) -> None:
         """Creates the repository in its saved home region, if this cluster has that region."""

@@ -14,6 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.backup.destination import Destination
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
 from node.backup.identity import CONTINUING, Identity, is_from
 from node.backup.notes import Notes
@@ -36,7 +37,7 @@ from node.protocol.model.ids import RepoId
 @contextmanager
 def restoring(
     url: str,
-    path: Path,
+    path: Path | Destination,
     reporter: Reporter,
     *,
     number: int | None = None,
@@ -64,7 +65,7 @@ def restoring(
         order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
             raise CommandError(
-                f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}",
+                f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
         run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)

@@ -1,19 +1,30 @@
-"""The one rule for which backups stay: the last N, and those that are protected because they have
-the only copy of something.
+"""The one rule for which backups stay: those that ``Keep`` asks for, and those that are protected
+because they have the only copy of something.
 
-It reads only the folder, and orders backups by number, never by time.
+It reads only the folder, and orders backups by number. A backup's time only says which hour, day
+and month it stands for, and is never compared with a clock. So a wrong time takes up one place, and
+nothing is removed because backups have stopped.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Literal
 
-from node.backup.folder import Backup, Damaged, Folder, NewerFormat, OnlyCopy, Reason
+from node.backup.folder import (
+    Backup,
+    Damaged,
+    Folder,
+    NewerFormat,
+    OnlyCopy,
+    Reason,
+    Summary,
+    backup_file,
+    file_of,
+)
 from node.backup.notes import Notes
-from node.backup.proof import value_of
+from node.backup.proof import outline_of
 from node.protocol.model.ids import RepoId
-from node.service.read.incomplete import unfinished_command
 
 Why = Reason | Literal["incomplete", "interrupted", "newer format", "lists only copies"]
 
@@ -29,6 +40,46 @@ _SENTENCES: dict[Why, str] = {
     "newer format": "a newer version of gitquorum has made it",
     "lists only copies": "it records which backup has the only copy of {}",
 }
+
+
+@dataclass(frozen=True, slots=True)
+class Keep:
+    """How many of the last backups stay, and for how many hours, days and months one each.
+    Periods are in UTC, and those without a backup do not count. The newest backup always stays."""
+
+    last: int = 0
+    hourly: int = 0
+    daily: int = 0
+    monthly: int = 0
+
+    @property
+    def options(self) -> str:
+        counts = {
+            "--keep": self.last,
+            "--keep-hourly": self.hourly,
+            "--keep-daily": self.daily,
+            "--keep-monthly": self.monthly,
+        }
+        return " ".join(f"{option} {count}" for option, count in counts.items() if count)
+
+    def among(self, folder: Folder, numbers: Sequence[int]) -> set[int]:
+        kept = set(numbers[-max(1, self.last) :])
+        if self.hourly or self.daily or self.monthly:
+            dated = [each for each in folder.summaries() if each.number in numbers]
+            kept.update(_one_per_period(dated, "YYYY-MM-DDTHH", self.hourly))
+            kept.update(_one_per_period(dated, "YYYY-MM-DD", self.daily))
+            kept.update(_one_per_period(dated, "YYYY-MM", self.monthly))
+        return kept
+
+
+def _one_per_period(backups: Sequence[Summary], period: str, count: int) -> list[int]:
+    """Chooses each period's newest backup, but prefers one that has missed nothing."""
+    chosen: dict[str, Summary] = {}
+    for backup in reversed(backups):
+        key = backup.at[: len(period)]
+        if key not in chosen or (chosen[key].missed and not backup.missed):
+            chosen[key] = backup
+    return [each.number for each in chosen.values()][:count]
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +104,9 @@ class Protected:
         )
 
 
-def protected(folder: Folder, numbers: Sequence[int], keep: int) -> list[Protected]:
-    """Returns the reasons to keep more of these backups than the last ``keep``.
-    Raises ``Damaged``."""
-    old = numbers[:-keep]
+def protected(folder: Folder, numbers: Sequence[int], kept: Collection[int]) -> list[Protected]:
+    """Returns the reasons to keep more of these backups than ``kept``. Raises ``Damaged``."""
+    old = [number for number in numbers if number not in kept]
     if not old:
         return []
     newest = folder.backup(numbers[-1])
@@ -90,7 +140,7 @@ def _only_copies(folder: Folder) -> Iterator[Protected]:
 
 def _is_newer(folder: Folder, number: int) -> bool:
     try:
-        folder.backup(number)
+        folder.manifest(backup_file(number))
     except Damaged as error:
         return isinstance(error, NewerFormat)
     return False
@@ -118,7 +168,8 @@ def _is_complete(folder: Folder, backup: Backup, key: RepoId) -> bool:
     """Whether a restore would return the repository with its rights. Large files do not count,
     because all backups share them: a file that one backup lists and lacks is in no other."""
     with suppress(Damaged):
-        value = value_of(folder, backup, key)
-        whole = all(folder.has(each.pack) for each in value.packs.values())
-        return whole and key not in backup.unsure and not unfinished_command(value)
+        outline = outline_of(folder, backup, key)
+        whole = all(folder.stored.has(file, size) for file, size in outline.packs.items())
+        has_snapshot = folder.stored.has(file_of(backup.repositories[key].snapshot, "snapshot"))
+        return whole and has_snapshot and key not in backup.unsure and not outline.unfinished
     return False

@@ -29,7 +29,7 @@ from node.answers.records import ShownRecord
 from node.backup import hooks
 from node.backup.folder import Backup, Folder
 from node.backup.identity import Identity, Relation, is_from
-from node.backup.keys import KEYS
+from node.backup.keys import has_keys
 from node.backup.notes import Notes
 from node.backup.objects import objects_of
 from node.backup.omissions import omissions
@@ -392,7 +392,7 @@ class Rights:
         if accounts and any(name.startswith(PREFIX) for name in saved):
             saved = saved | hooks.with_present_names(saved, dict(self._renamed()))
         yield from omissions(as_migrated(saved, present), present, restored, accounts=accounts)
-        if accounts and not self._same and (self._folder.path / KEYS).exists():
+        if accounts and not self._same and has_keys(self._folder, self._backup):
             yield (
                 "the SSH host key and the webhook secrets, "
                 "unless setup --restore has founded this cluster"

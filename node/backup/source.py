@@ -165,6 +165,17 @@ class Source:
                 f"{repository}: {error}; check the node with: gitquorum verify --id {repository}"
             ) from error
 
+    def is_at(self, repository: RepoId, position: Position) -> bool:
+        """Whether the repository exists, and has not changed since this position."""
+
+        def is_empty(answer: Response) -> bool:
+            if answer.read(1):
+                return False
+            answer.check_complete()
+            return True
+
+        return bool(self._find(f"/{repository}?unless={position.digest}", repository, is_empty))
+
     def _receive(self, answer: Response) -> int:
         """Replaces the received snapshot with the body of ``answer``, and returns its size."""
         with temporary_writes():
@@ -233,7 +244,7 @@ class Source:
                 (pack.index_size_bytes, "idx", pack.index_sha256),
             )
             for size, kind, digest in parts:
-                received = folder.put(_pieces(answer, size), kind, digest)
+                received = folder.put(_pieces(answer, size), kind, digest, size)
                 if received != digest:
                     return False
             return not answer.read()
@@ -244,7 +255,9 @@ class Source:
         """Copies a large file. Returns whether it arrived intact."""
 
         def store(answer: Response) -> bool:
-            received = folder.put(_pieces(answer, file.size_bytes), "lfs", file.sha256)
+            received = folder.put(
+                _pieces(answer, file.size_bytes), "lfs", file.sha256, file.size_bytes
+            )
             return received == file.sha256 and not answer.read()
 
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))

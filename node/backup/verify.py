@@ -1,16 +1,25 @@
-"""Reads every byte of the folder, and verifies every snapshot. It needs no cluster.
+"""Reads every byte of the folder, verifies every snapshot, and reads the accounts and the saved
+keys as a restore would. It needs no cluster.
 
-The public keys also come from the folder, so this detects only accidental damage. To detect
-forgery, compare ``keys`` with the cluster's keys.
+The nodes' public keys also come from the folder. So unless that is encrypted, this detects only
+accidental damage. To detect forgery, compare ``keys`` with the cluster's keys.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
-from node.backup.folder import Backup, Damaged, Folder, needed_by, reading
+from node.access.records import ACCESS_REPOSITORY
+from node.backup.destination import Destination
+from node.backup.files import first_generation
+from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline, reading
+from node.backup.keys import keys_of
+from node.backup.objects import lists_in
 from node.backup.proof import saved_value
+from node.backup.records import Missing
+from node.backup.rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
+from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
 from node.client.wording import megabytes
 from node.protocol.model.ids import NodeId, RepoId
@@ -45,13 +54,28 @@ class Verified:
     damages: Mapping[str, Damage]
 
 
-def verify_backups(path: Path, reporter: Reporter) -> Verified:
-    """Damage raises no error. It is listed in the result."""
-    with reading(path) as folder:
+def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
+    """Damage raises no error. It is listed in the result. In a bucket, backups that are added or
+    pruned meanwhile are left out."""
+    with reading(where) as folder:
+        numbers = folder.numbers()
         check = _Verification(folder, Progress(reporter))
         check.all_files()
-        backups = [shown for number in folder.numbers() if (shown := check.one_backup(number))]
-    return Verified(backups, len(check.good), check.size_bytes, check.damages)
+        backups = [shown for number in numbers if (shown := check.one_backup(number))]
+        check.last_backup(numbers[-1])
+        pruned = set(numbers) - set(folder.numbers())
+    if pruned == set(numbers):
+        raise CommandError(
+            f"all backups in {where} were replaced during the verification: run it again",
+            Exit.UNAVAILABLE,
+        )
+    damages = {
+        file: replace(damage, backups=damage.backups - pruned)
+        for file, damage in check.damages.items()
+        if not damage.backups or damage.backups - pruned
+    }
+    backups = [each for each in backups if each.number not in pruned]
+    return Verified(backups, check.files, check.size_bytes, damages)
 
 
 class _Verification:
@@ -59,7 +83,9 @@ class _Verification:
 
     def __init__(self, folder: Folder, progress: Progress) -> None:
         self.damages: dict[str, Damage] = {}
-        self.good: DiskMap[str, bool] = disk_set()
+        self.files = 0
+        self._good: DiskMap[str, bool] = disk_set()
+        """The stored names of first generations."""
         self.size_bytes = 0
         self._folder = folder
         self._progress = progress
@@ -72,27 +98,32 @@ class _Verification:
         for done, file in enumerate(self._folder.files()):
             self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
             try:
-                self.size_bytes += self._folder.check(file)
+                self.size_bytes += self._folder.stored.check(file)
+            except Missing:
+                continue  # if it has not been pruned, a backup will lack it
             except Damaged as error:
                 self._note(error)
             else:
-                self.good[file] = True
+                self.files += 1
+                self._good[first_generation(file)] = True
 
     def one_backup(self, number: int) -> ListedBackup | None:
         try:
             backup = self._folder.backup(number)
         except Damaged as error:
-            damage = self.damages[self._note(error)]  # several backups may share a table
-            damage.backups.add(number)
-            damage.repositories.add("all repositories")
+            self._affects(self._note(error), number, "all repositories")
             return None
         for name, saved in backup.repositories.items():
             self._progress.report(f"backup {number}: {name}")
             if (pair := f"{name} {saved.snapshot}") not in self._needs:
                 self._needs[pair] = self._damaged_of(backup, name)
             for file in self._needs[pair]:
-                self.damages[file].backups.add(number)
-                self.damages[file].repositories.add(backup.key_of(name))
+                self._affects(file, number, backup.key_of(name))
+        try:
+            if backup.keys_file:
+                keys_of(self._folder, backup)
+        except Damaged as error:
+            self._affects(self._note(error), number, "the keys")
         return ListedBackup(
             number=number,
             at=backup.at,
@@ -102,16 +133,41 @@ class _Verification:
             keys=backup.signers.keys,
         )
 
+    def last_backup(self, number: int) -> None:
+        """Checks ``keys.json``, which belongs to the last backup, and reads that backup's accounts
+        with git. A file with the right checksum is the same in every backup."""
+        folder = self._folder
+        try:
+            backup = folder.backup(number)
+        except Damaged:
+            return  # it has been noted
+        try:
+            if keys_of(folder, backup) is None and backup.with_keys:
+                raise Missing(KEYS)
+        except Damaged as error:
+            self._affects(self._note(error), number, "the keys")
+
+        saved = backup.repositories.get(ACCESS_REPOSITORY.key)
+        if saved is None or self._needs.get(f"{ACCESS_REPOSITORY.key} {saved.snapshot}"):
+            return
+        try:
+            register = saved_value(folder, ACCESS_REPOSITORY.key, saved, backup.signers)
+            lists_in(folder, saved, register)
+            saved_records(folder, backup)
+        except Damaged as error:
+            self._affects(self._note(error), number, ACCESS_REPOSITORY.key)
+
+    def _affects(self, file: str, number: int, what: str) -> None:
+        self.damages[file].backups.add(number)
+        self.damages[file].repositories.add(what)
+
     def _damaged_of(self, backup: Backup, name: RepoId) -> list[str]:
         try:
             register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
         except Damaged as error:
             return [self._note(error)]
-        return [
-            self._note(Damaged(file, "is missing"))
-            for file in needed_by(register)
-            if file not in self.good
-        ]
+        needed = map(self._folder.stored.stored_name, Outline.of(register).files)
+        return [self._note(Missing(file)) for file in needed if file not in self._good]
 
     def _note(self, error: Damaged) -> str:
         self.damages.setdefault(error.file, Damage(error.flaw))

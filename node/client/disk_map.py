@@ -88,6 +88,10 @@ class DiskMap(MutableMapping[Key, Value]):
         self._latest = None
         self._run("DELETE FROM map WHERE key = ?", key)
 
+    def clear(self) -> None:
+        self._latest = None
+        self._run("DELETE FROM map")
+
     def __len__(self) -> int:
         """Counts the rows on every call, so avoid calling it in a loop."""
         return int(self._run("SELECT COUNT(*) FROM map")[0][0])

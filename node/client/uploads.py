@@ -22,15 +22,19 @@ class _Uploaded(TypedDict):
 def upload_all(
     url: str,
     name: str,
-    files: Mapping[str, Path],
+    files: Mapping[str, Path | Callable[[], Path | None]],
     reporter: Reporter,
     reached: Callable[[int], None] = lambda version: None,
 ) -> None:
     """Uploads ``files`` (keyed by SHA-256). After each upload, calls ``reached`` with the
-    repository's new version. Raises ``CommandError`` and ``NodeSilent``."""
+    repository's new version. A function provides its file when that is due, or returns ``None`` to
+    skip it. Raises ``CommandError`` and ``NodeSilent``."""
     progress = Progress(reporter, PROGRESS_S)
-    for done, (sha256, path) in enumerate(files.items()):
+    for done, (sha256, file) in enumerate(files.items()):
         progress.report(f"{name}: {done:,} of {len(files):,} large files uploaded")
+        path = file() if callable(file) else file
+        if path is None:
+            continue
         put = partial(_put, url, f"/{name}.git/info/lfs/objects/{sha256}", path)
         answer = repeating(put, Repeats(), idempotent=True, if_lost=True)
         answer.require(f"large file {sha256} was not uploaded")

@@ -10,7 +10,8 @@ from typing import Any
 from node.command.lazy import LazyGroup
 
 LIKELY_MEANT = {
-    **dict.fromkeys(("list", "ls", "show", "check", "status"), "gitquorum backup verify FOLDER"),
+    **dict.fromkeys(("ls", "show", "status"), "gitquorum backup list FOLDER"),
+    "check": "gitquorum backup verify FOLDER",
     "create": "gitquorum backup FOLDER",
     "restore": "gitquorum restore FOLDER",
     "help": "gitquorum backup --help",
@@ -199,11 +200,13 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
     },
     "Back up and recover": {
         "backup": _group(
-            "Save all repositories and accounts in a folder: gitquorum backup FOLDER --keep 30.",
+            "Save all repositories and accounts in a folder or a bucket: gitquorum backup FOLDER.",
             _BackupGroup,
             make="backup.backup:make",
+            list_="backup.listing:list_backups",
             verify="backup.verify:verify",
             prune="backup.prune:prune",
+            new_secret="backup.secret:create",
         ),
         "schedule-backup": "setup.schedule:schedule_backup",
         "restore": "backup.restore:restore",

@@ -36,7 +36,6 @@ Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmat
 Apply = Annotated[
     bool, typer.Option("--yes", "-y", help="Apply the changes instead of only showing them.")
 ]
-BackupFolder = Annotated[Path, typer.Argument(help="The folder of backups.", metavar="FOLDER")]
 Access = Annotated[Literal["tokens", "open"], typer.Option(envvar="GITQUORUM_ACCESS", hidden=True)]
 """``open`` is for tests and benchmarks on one machine: it turns off access control."""
 At = Annotated[
@@ -55,6 +54,51 @@ class From:
     The function's parameters are added to the command (``injection.py``)."""
 
     function: Callable[..., object]
+
+
+@dataclass(frozen=True, slots=True)
+class StoreOptions:
+    """How to reach and decrypt backups. ``backup/destination.py`` interprets them."""
+
+    secret_file: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="The secret of encrypted backups. Default: the text in GITQUORUM_BACKUP_SECRET.",
+        ),
+    ] = None
+    no_encryption: Annotated[
+        bool, typer.Option("--no-encryption", help="The backups in the bucket are not encrypted.")
+    ] = False
+    s3_endpoint: Annotated[
+        str | None,
+        typer.Option(metavar="URL", help="The S3 server. Default: AWS_ENDPOINT_URL, or Amazon's."),
+    ] = None
+    s3_region: Annotated[
+        str | None,
+        typer.Option(
+            metavar="NAME", help="The bucket's region. Default: AWS_REGION, or us-east-1."
+        ),
+    ] = None
+    s3_credentials: Annotated[
+        Path | None,
+        typer.Option(
+            metavar="FILE",
+            help="An AWS credentials file. Default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
+        ),
+    ] = None
+
+    @property
+    def arguments(self) -> tuple[str, ...]:
+        """The options that were given, for a printed command."""
+        values = {
+            "--secret-file": self.secret_file,
+            "--s3-endpoint": self.s3_endpoint,
+            "--s3-region": self.s3_region,
+            "--s3-credentials": self.s3_credentials,
+        }
+        words = [word for option, value in values.items() if value for word in (option, str(value))]
+        return (*words, "--no-encryption") if self.no_encryption else tuple(words)
 
 
 @dataclass(frozen=True, slots=True)

@@ -211,7 +211,16 @@ class PackTooLarge(PackRefused):
 
 
 class BucketFailed(StorageError):
-    """The bucket for large files does not answer, or refuses the request."""
+    """A bucket does not answer, or refuses the request."""
+
+
+class BucketRefused(BucketFailed):
+    """The bucket has answered with an error that a retry would meet again."""
+
+    def __init__(self, message: str, status: int, code: str) -> None:
+        super().__init__(message)
+        self.status = status
+        self.code = code
 
 
 class BucketUnavailable(BucketFailed):

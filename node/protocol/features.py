@@ -63,6 +63,7 @@ class Feature(Enum):
     SHARED_AUTH_TIME = 6, "remembering on all nodes that an issuer sends `auth_time`"
     UNFINISHED_RUNS = 6, "recording an unfinished restore or import in the repository's settings"
     TAKEOVERS = 6, "holding a restored cluster back until it takes over"
+    BACKUP_STORES = 6, "backups in a bucket, and encrypted backups"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -100,8 +100,8 @@ def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image
 
 def test_s3_request_signing_works_although_the_image_omits_botocores_data_files(image: str) -> None:
     script = (
-        "from node.storage.lfs.bucket import AWSRequest, SigV4Auth\n"
-        "from node.storage.lfs.credentials import Credentials\n"
+        "from node.storage.s3.client import AWSRequest, SigV4Auth\n"
+        "from node.storage.s3.credentials import Credentials\n"
         "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', "
         "'https://d/e'))\n"
         "print(request.headers['Authorization'])"

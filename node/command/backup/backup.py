@@ -1,16 +1,19 @@
 """``gitquorum backup``."""
 
+from contextlib import nullcontext
 from dataclasses import asdict
 from pathlib import Path
 from typing import Annotated, Any
 
 import typer
 
-from node.backup import BackupOutcome, make_backup, notices
+from node.backup import BackupOutcome, Destination, make_backup
 from node.client.wording import megabytes
+from node.command.backup.destination import BackupFolder
 from node.command.backup.machine import as_backup_owner, keys_at, record_good_backup
+from node.command.backup.prune import NO_PERIODS, Periods
 from node.command.local.home import Home
-from node.command.options import BackupFolder, NodeUrl
+from node.command.options import From, NodeUrl
 from node.command.output import Output
 from node.crypto.invitations import Welcome
 
@@ -25,6 +28,7 @@ def make(
     output: Output,
     home: Home,
     *,
+    periods: Annotated[Periods, From(Periods)] = NO_PERIODS,
     with_keys: Annotated[
         bool,
         typer.Option(
@@ -38,16 +42,25 @@ def make(
     """Back up a running cluster. Copies only data that is not yet in the folder.
     The word "make" is optional."""
     keys = keys_at(home, url) if with_keys else None
-    with as_backup_owner(home, path):
-        backup(url, path, keep, output, keys)
-    record_good_backup(home, path)
+    directory = Destination.of(path).path
+    with as_backup_owner(home, directory) if directory else nullcontext():
+        backup(url, path, keep, output, keys, periods=periods)
+    if directory:
+        record_good_backup(home, directory)
 
 
 def backup(
-    url: str, path: Path, keep: int | None, output: Output, keys: Welcome | None = None
+    url: str,
+    path: Path | Destination,
+    keep: int | None,
+    output: Output,
+    keys: Welcome | None = None,
+    *,
+    periods: Periods = NO_PERIODS,
 ) -> dict[str, Any]:
     """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
-    outcome = make_backup(url, path, output, keep=keep, keys=keys)
+    wanted = periods.with_last(keep)
+    outcome = make_backup(url, path, output, keep=wanted, keys=keys)
     result = _as_json(outcome)
     output.result(result, _as_text(outcome))
     outcome.check()
@@ -56,15 +69,19 @@ def backup(
 
 def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
     return {
-        "folder": str(outcome.path),
+        "folder": str(outcome.destination),
         "number": outcome.number,
         "at": outcome.backup.at,
+        "complete": outcome.is_complete,
+        "encrypted": bool(outcome.destination.secret),
+        "cluster_id": outcome.backup.cluster_id,
         "repositories": len(outcome.backup.repositories),
         "packs_copied": outcome.packs_copied,
         "large_files_copied": outcome.large_files_copied,
         "bytes_copied": outcome.bytes_copied,
         "missed": outcome.backup.missed,
         "removed": outcome.pruned.removed,
+        "prune_error": outcome.prune_error,
         "protected": [each.as_json() for each in outcome.pruned.protected],
         "last_copies": outcome.pruned.last_copies,
         "only_copies": [each.as_json() for each in outcome.only_copies],
@@ -75,7 +92,7 @@ def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
 
 def _as_text(outcome: BackupOutcome) -> str:
     pruned = outcome.pruned
-    told = f"backup {outcome.number} in {outcome.path}: {outcome.backup.contents}"
+    told = f"backup {outcome.number} in {outcome.destination}: {outcome.backup.contents}"
     told += f"; {outcome.packs_copied} new packs"
     if outcome.large_files_copied:
         told += f", {outcome.large_files_copied} new large files"
@@ -84,5 +101,4 @@ def _as_text(outcome: BackupOutcome) -> str:
         told += f"; {len(pruned.removed)} old backups removed"
     if outcome.lacking_files:
         told += f"; large files that it lacks: {len(outcome.lacking_files)}"
-    protected = dict.fromkeys((*outcome.only_copies, *pruned.protected))
-    return "\n".join([told, *notices(outcome.path, protected, pruned.last_copies)])
+    return "\n".join([told, *outcome.notices])

@@ -1,20 +1,45 @@
 """``gitquorum backup prune``."""
 
+from dataclasses import dataclass
 from typing import Annotated, Any
 
 import typer
 
-from node.backup import notices, prune_backups
+from node.backup import Keep, prune_backups
+from node.client.errors import CommandError, Exit
 from node.client.wording import counted, megabytes, some
-from node.command.options import BackupFolder
+from node.command.backup.destination import BackupFolder
+from node.command.options import From
 from node.command.output import Output
+
+
+@dataclass(frozen=True, slots=True)
+class Periods:
+    keep_hourly: Annotated[
+        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N hours.")
+    ] = None
+    keep_daily: Annotated[
+        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N days.")
+    ] = None
+    keep_monthly: Annotated[
+        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N months.")
+    ] = None
+
+    def with_last(self, last: int | None) -> Keep | None:
+        """Returns ``None`` if no option asks to keep anything, and so none asks for pruning."""
+        keep = Keep(last or 0, self.keep_hourly or 0, self.keep_daily or 0, self.keep_monthly or 0)
+        return None if keep == Keep() else keep
+
+
+NO_PERIODS = Periods()
 
 
 def prune(
     path: BackupFolder,
-    keep: Annotated[int, typer.Option(min=1, metavar="N", help="Keep the last N backups.")],
+    keep: Annotated[int | None, typer.Option(min=1, metavar="N", help="Keep the last N backups.")],
     output: Output,
     *,
+    periods: Annotated[Periods, From(Periods)] = NO_PERIODS,
     dry_run: Annotated[
         bool, typer.Option("--dry-run", help="Only show what would be removed.")
     ] = False,
@@ -29,7 +54,13 @@ def prune(
 ) -> dict[str, Any]:
     """Remove old backups, except those with the only copy of something.
     Needs no cluster and no free space."""
-    pruned = prune_backups(path, keep, give_up or (), dry_run=dry_run)
+    wanted = periods.with_last(keep)
+    if wanted is None:
+        raise CommandError(
+            "say what to keep, with --keep, --keep-hourly, --keep-daily or --keep-monthly",
+            Exit.USAGE,
+        )
+    pruned, notices = prune_backups(path, wanted, give_up or (), dry_run=dry_run)
     result = {
         "folder": str(path),
         "dry_run": dry_run,
@@ -45,5 +76,5 @@ def prune(
     verb = "would remove" if dry_run else "removed"
     told = f"{verb} {backups} and {counted(pruned.files, 'file')}"
     told += f", {megabytes(pruned.size_bytes)}; {counted(len(pruned.kept), 'backup')} kept"
-    output.result(result, "\n".join([told, *notices(path, pruned.protected, pruned.last_copies)]))
+    output.result(result, "\n".join([told, *notices]))
     return result

@@ -5,7 +5,8 @@ from typing import Annotated, Any
 import typer
 
 from node.backup import restoring
-from node.command.options import BackupFolder, NodeUrl
+from node.command.backup.destination import BackupFolder
+from node.command.options import NodeUrl
 from node.command.output import Output
 
 

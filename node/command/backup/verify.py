@@ -2,15 +2,15 @@
 
 from dataclasses import asdict
 
-from node.backup import Damage, ListedBackup, verify_backups
+from node.backup import Damage, ListedBackup, Summary, verify_backups
 from node.client.errors import CommandError
 from node.client.wording import megabytes
-from node.command.options import BackupFolder
+from node.command.backup.destination import BackupFolder
 from node.command.output import Output
 
 
 def verify(path: BackupFolder, output: Output) -> None:
-    """List the backups, and check every byte and signature. Needs no cluster.
+    """Check every byte and signature of all backups, and the saved keys. Needs no cluster.
     Exit code 1 if anything is damaged."""
     check = verify_backups(path, output)
     backups = [asdict(each) for each in check.backups]
@@ -31,7 +31,7 @@ def verify(path: BackupFolder, output: Output) -> None:
         "damaged": damaged,
     }
     lines = [
-        *map(_backup_line, check.backups),
+        *map(backup_line, check.backups),
         *(_damage_line(file, damage) for file, damage in sorted(check.damages.items())),
     ]
     whole = f"no damage found: {check.files} files, {megabytes(check.size_bytes)}"
@@ -41,7 +41,7 @@ def verify(path: BackupFolder, output: Output) -> None:
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
 
 
-def _backup_line(shown: ListedBackup) -> str:
+def backup_line(shown: ListedBackup | Summary) -> str:
     missed = f"; it missed {', '.join(shown.missed)}" if shown.missed else ""
     return f"backup {shown.number} of {shown.at}: {shown.contents}{missed}"
 

@@ -1,7 +1,6 @@
 """``gitquorum repo recover``: continues a repository from one node's copy, after a majority of its
 voters is lost."""
 
-from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -12,7 +11,7 @@ from node.client.repositories import repository_name
 from node.command.cluster import nodes
 from node.command.cluster.stored import stored
 from node.command.integrity.in_place import consequences, recovered
-from node.command.options import At, ById, url_of
+from node.command.options import At, ById, From, StoreOptions, url_of
 from node.command.output import Output
 
 
@@ -35,12 +34,13 @@ def recover(
         bool, typer.Option("--all", help="Every stored repository that has lost its majority.")
     ] = False,
     into: Annotated[
-        Path | None,
+        str | None,
         typer.Option(
-            help="With --all, if the home region is lost: where to write the backup.",
+            help="With --all, if the home region is lost: the folder or bucket for the backup.",
             metavar="FOLDER",
         ),
     ] = None,
+    store: Annotated[StoreOptions, From(StoreOptions)] = StoreOptions(),  # noqa: B008
     accept_loss: Annotated[
         bool,
         typer.Option(
@@ -56,12 +56,16 @@ def recover(
     """
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
+    if store.arguments and not into:
+        raise CommandError(f"{store.arguments[0]} needs --into", Exit.USAGE)
     url = url_of(context, node)
     if name is None:
         # It imports the slow backup modules.
+        from node.command.backup.destination import destination_of
         from node.command.integrity.recover_all import recover_all
 
-        recover_all(url, source, into, output, accept_loss=accept_loss)
+        backups = None if into is None else destination_of(into, store)
+        recover_all(url, source, backups, output, accept_loss=accept_loss)
         return
     repository_name(name)
     urls = {each["node_id"]: each["url"] for each in nodes.survey(url)["nodes"]}

@@ -9,14 +9,13 @@ cluster. Nodes that return later cannot join that cluster.
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
-from pathlib import Path
 from typing import Any
 
 from rich.console import Group
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode
-from node.backup import Folder, Run, Source, writing
+from node.backup import Destination, Folder, Run, Source, writing
 from node.catalog.references import reference
 from node.client.copies import copies
 from node.client.errors import CommandError, Exit
@@ -48,7 +47,7 @@ class Best:
 
 
 def recover_all(
-    url: str, source: str | None, into: Path | None, output: Output, *, accept_loss: bool
+    url: str, source: str | None, into: Destination | None, output: Output, *, accept_loss: bool
 ) -> None:
     """Recovers all repositories. Without ``accept_loss``, this is a dry run.
     ``source`` is a surviving node or its region."""
@@ -98,7 +97,7 @@ def recover_all(
             for each in best.values()
             if each.copy.state == "trash" and each.copy.position.version
         ]
-    output.result(result | {"problems": problems}, _text(result, problems))
+    output.result(result | {"problems": problems}, _text(result, problems, into))
     if problems:
         raise CommandError("\n".join(problems))
 
@@ -130,7 +129,10 @@ def _has_majority(repository: Stored, cut_off: Collection[str]) -> bool:
 
 
 def _check_home_is_lost(
-    rights: Stored, members: Mapping[str, ListedNode], alive: Collection[str], into: Path | None
+    rights: Stored,
+    members: Mapping[str, ListedNode],
+    alive: Collection[str],
+    into: Destination | None,
 ) -> None:
     """Raises an error if a voter in the home region still answers.
     In a single-region cluster, ``into`` skips this check."""
@@ -234,7 +236,7 @@ def _newest(urls: Mapping[str, str]) -> dict[RepoId, Best]:
 
 
 def _save(
-    best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Path | None, output: Output
+    best: Mapping[RepoId, Best], urls: Mapping[str, str], into: Destination | None, output: Output
 ) -> tuple[dict[RepoId, Best], list[str]]:
     """Saves the copies as a backup.
     Returns the saved versions, and a message for each item that the backup lacks."""
@@ -251,6 +253,7 @@ def _save(
                 f"{into} has backups, which may hold newer data: specify a new or an empty folder",
                 Exit.USAGE,
             )
+        folder.check_writable(source.level())
         run = Run(source, folder, {}, output)
         made = run.everything()
         folder.add(made, source.level())
@@ -270,7 +273,9 @@ def _save(
     return updated, problems
 
 
-def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:
+def _text(
+    result: Mapping[str, Any], problems: Collection[str], backups: Destination | None
+) -> Group:
     named = [
         (reference(each["id"], each["repo_id"], each["state"]), each)
         for each in result["repositories"]
@@ -289,16 +294,16 @@ def _text(result: Mapping[str, Any], problems: Collection[str]) -> Group:
             "lost: every push with a higher version, the record of past pushes, and LFS locks"
         )
         lines += (f"not in the backup: {name}" for name in result["left_out"])
+    folder = backups.quoted if backups else "FOLDER"
     if result["state"] == "planned":
-        into = f" --into {result['folder']}" if result["folder"] else ""
+        into = f" --into {folder}" if result["folder"] else ""
         lines.append(
             "nothing was changed; to do it, switch the lost nodes off for good, "
             f"and add --accept-loss{into}"
         )
     elif result["folder"]:
         lines.append(
-            "next: set up a cluster with another name, and run: "
-            f"gitquorum restore {result['folder']}"
+            f"next: set up a cluster with another name, and run: gitquorum restore {folder}"
         )
         lines.append(
             f"then repeat any change of rights after the version of {ACCESS_REPOSITORY} above"

@@ -97,4 +97,4 @@ def _save_large_files(source: Source, register: Register, files: Folder, target:
             continue
         destination = target / "lfs" / "objects" / sha256[:2] / sha256[2:4] / sha256
         destination.parent.mkdir(parents=True, exist_ok=True)
-        shutil.move(files.path / file_of(sha256, "lfs"), destination)
+        shutil.move(files.stored.local(file_of(sha256, "lfs")), destination)

@@ -14,11 +14,13 @@ import typer
 
 from broker.connection import split
 from node.access.records import RESERVED
+from node.backup import Destination
 from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
 from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
 from node.command.local.init import check_name
+from node.command.options import From, StoreOptions
 from node.common.text.files import read_first_line
 from node.config import Member
 from node.crypto.broker_tls import broker_ca
@@ -81,15 +83,19 @@ class SetupOptions:
         str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")
     ] = None
     restore: Annotated[
-        Path | None,
+        str | None,
         typer.Option(
             metavar="FOLDER",
-            help="After all data is lost: found the cluster again, from the last backup there.",
+            help=(
+                "After all data is lost: found the cluster again, from the last backup in this "
+                "folder or in s3://BUCKET/PREFIX."
+            ),
         ),
     ] = None
     number: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")
     ] = None
+    store: Annotated[StoreOptions, From(StoreOptions)] = field(default_factory=StoreOptions)
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,7 +109,7 @@ class Founding:
     broker: str = field(repr=False)
     broker_ca: bytes
     node_id: NodeId = FOUNDER
-    backup: Path | None = None
+    backup: Destination | None = None
     number: int | None = None
     shared: Welcome | None = field(default=None, repr=False)
     """With ``backup``: the settings and keys of the lost cluster, if they were saved."""
@@ -153,9 +159,11 @@ class Joining:
 Plan = Founding | Joining
 
 
-def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
-    """Returns ``None`` if there are no options, which continues an earlier run. ``shared`` is for
-    ``--restore``. Raises ``CommandError`` (USAGE)."""
+def plan_of(
+    given: SetupOptions, shared: Welcome | None = None, backup: Destination | None = None
+) -> Plan | None:
+    """Returns ``None`` if there are no options, which continues an earlier run. ``shared`` and
+    ``backup`` are for ``--restore``. Raises ``CommandError`` (USAGE)."""
     if given == SetupOptions():
         return None
     if given.join is not None:
@@ -170,6 +178,8 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
         )
     if given.number and not given.restore:
         raise CommandError("--number needs --restore", Exit.USAGE)
+    if given.store.arguments and not given.restore:
+        raise CommandError(f"{given.store.arguments[0]} needs --restore", Exit.USAGE)
     url = node_url(given.url)
     parts = urlsplit(url)
     if parts.scheme != "https" or parts.path or "@" in given.url:
@@ -193,7 +203,6 @@ def plan_of(given: SetupOptions, shared: Welcome | None = None) -> Plan | None:
     name = next((each["id"] for each in members if node_url(each["url"]) == url), default_name)
     broker = _broker(given.broker, url)
     broker_ca = _broker_ca(given)
-    backup = given.restore and given.restore.resolve()
     return Founding(
         url=checked_url(url),
         admin=admin,

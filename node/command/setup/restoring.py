@@ -1,19 +1,22 @@
 """``setup --restore``: after the new cluster's first node has started, restores the backup and
 invites the other machines."""
 
-import shlex
-from pathlib import Path
+from dataclasses import replace
 from typing import Any
 
 from rich.console import RenderableType
 
 from node.answers.members import NodeInvitation
-from node.client.errors import CommandError
+from node.backup import Destination, is_encrypted
+from node.client.errors import CommandError, Exit
+from node.command.backup.destination import destination_of
 from node.command.backup.restore import restore
 from node.command.cluster.nodes import call, survey
 from node.command.local.home import ClusterNode
+from node.command.options import StoreOptions
 from node.command.output import Output
 from node.command.setup.folder import Record
+from node.command.setup.plan import Founding, Plan
 
 
 class StepOutput(Output):
@@ -23,23 +26,40 @@ class StepOutput(Output):
         self.progress(str(human))
 
 
-def restore_backup(node: ClusterNode, record: Record) -> CommandError | None:
+def backups_at(text: str, store: StoreOptions) -> Destination:
+    """A folder's path becomes absolute, because a later run may start elsewhere."""
+    backups = destination_of(text, store)
+    return replace(backups, name=str(backups.path.resolve())) if backups.path else backups
+
+
+def restore_backup(node: ClusterNode, record: Record, plan: Plan | None) -> CommandError | None:
     """Returns the error instead of raising it, because what was restored needs its copies in any
     case."""
-    path = record.arguments["--restore"]
+    backups = plan.backup if isinstance(plan, Founding) and plan.backup else _recorded(record)
     number = int(record.arguments["--number"] or 0) or None
     try:
-        restore(node.url, Path(path), StepOutput(), number=number)
+        restore(node.url, backups, StepOutput(), number=number)
     except CommandError as error:
-        again = shlex.join(
-            ("gitquorum", "restore", path, *(("--number", str(number)) if number else ()))
-        )
+        again = f"gitquorum restore {backups.quoted}" + (f" --number {number}" if number else "")
         return CommandError(
             f"the node runs, but the restore is not complete: {error}. To continue it, run: "
             f"{again}",
             error.code,
         )
     return None
+
+
+def _recorded(record: Record) -> Destination:
+    """The record has neither a secret nor credentials, so only a plain folder can do without the
+    options. Raises ``CommandError``."""
+    backups = Destination(record.arguments["--restore"])
+    if backups.path is None or is_encrypted(backups.path):
+        raise CommandError(
+            f"the restore from {backups} has not finished, and needs its options: "
+            "repeat the whole command, with --restore",
+            Exit.USAGE,
+        )
+    return backups
 
 
 class Invited(NodeInvitation):

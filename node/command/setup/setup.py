@@ -14,7 +14,7 @@ from typing import Annotated
 
 import typer
 
-from node.backup import Damaged, reading, saved_keys
+from node.backup import Damaged, Destination, reading, saved_keys
 from node.catalog.restoration import Restoration
 from node.client.errors import CommandError, Exit
 from node.client.restoration import record_restoration
@@ -121,13 +121,14 @@ def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
     if given.restore is None or given.join is not None:
         return plan_of(given)
     service.check_root()
-    shared = saved_keys(given.restore)
+    backup = restoring.backups_at(given.restore, given.store)
+    shared = saved_keys(backup, given.number)
     with as_owner_of(home.folder), suppress(CommandError, ValueError):
         settings = former.settings_of(home.folder)
         if settings:
             given = replace(given, url=given.url or folder.own_node(settings.parent).url)
             shared = shared or shared_by(settings)
-    return plan_of(given, shared)
+    return plan_of(given, shared, backup)
 
 
 def _starts_over(home: MachineNode, plan: Plan) -> bool:
@@ -160,11 +161,11 @@ def _given_up(place: Path) -> list[str]:
     return steps
 
 
-def _lost_since(backup: Path, number: int | None, *, with_keys: bool) -> list[str]:
+def _lost_since(backup: Destination, number: int | None, *, with_keys: bool) -> list[str]:
     with reading(backup) as saved:
         advice = (
             "choose another with --number, as this lists them: "
-            f"gitquorum backup verify {saved.quoted}"
+            f"gitquorum backup list {saved.quoted}"
         )
         if number and number not in saved.numbers():
             raise CommandError(f"{backup} has no backup {number}; {advice}", Exit.NOT_FOUND)
@@ -282,7 +283,7 @@ def _run(
     failure = None
     if restores and not record.finished:
         record_restoration(node.url, Restoration(with_settings=True))
-        failure = restoring.restore_backup(node, record)
+        failure = restoring.restore_backup(node, record, plan)
 
     if other := home.other_login:
         notes.append(

@@ -1,18 +1,22 @@
 """A fake S3 server in a thread, with fault injection.
-It supports only the calls used by nodes, and ignores signatures."""
+It supports only the calls used by nodes and backups, and ignores signatures."""
 
+import itertools
+import re
 import ssl
 import threading
 from base64 import b64encode
 from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from hashlib import sha256
+from datetime import UTC, datetime
+from hashlib import md5, sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from urllib.parse import parse_qs, urlsplit
 
 PAGE = 2
+APPENDER = "appender"
 
 
 class Bucket(ThreadingHTTPServer):
@@ -21,14 +25,29 @@ class Bucket(ThreadingHTTPServer):
 
     The next ``overloaded`` requests fail with 503. If ``verifies`` is set, the server verifies
     checksums. If ``token`` is set, any other session token has expired. ``range_start`` maps a
-    requested offset to the one that is sent; ``None`` sends the whole object with status 200."""
+    requested offset to the one that is sent; ``None`` sends the whole object with status 200.
+
+    ``intercept`` is called with the method and the path before each request. It may block, and may
+    return a fault for that request: "overloaded", "dropped" (before the request takes effect),
+    "unanswered" (after it has), "cut" (half of the answer) or "late error" (in a body with status
+    200). The access key ``APPENDER`` may neither delete nor overwrite."""
 
     request_queue_size = 64
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), _Handler)
         self.objects: dict[str, bytes] = {}
-        self.put_at = "2001-01-01T00:00:00.000Z"
+        self.put_at: str | None = "2001-01-01T00:00:00.000Z"
+        """With ``None``, each object is a second newer than the one before."""
+        self.times: dict[str, int] = {}
+        self.counter = itertools.count(1)
+        self.uploads: dict[str, dict[int, bytes]] = {}
+        self.requests: list[tuple[str, str]] = []
+        self.intercept: Callable[[str, str], str | None] = lambda method, path: None
+        self.page = PAGE
+        self.part_bytes_min = 5 * 1024**2
+        self.conditional = True
+        self.lock = threading.Lock()
         self.fault = ""
         self.verifies = True
         self.overloaded = 0
@@ -46,6 +65,18 @@ class Bucket(ThreadingHTTPServer):
             "lfs_endpoint": f"http://127.0.0.1:{self.server_port}",
             **keys,
         }
+
+    @property
+    def environment(self) -> dict[str, str]:
+        """The variables with which a backup reaches this server. Its only bucket is "files"."""
+        return {
+            "AWS_ENDPOINT_URL_S3": f"http://127.0.0.1:{self.server_port}",
+            "AWS_ACCESS_KEY_ID": "key",
+            "AWS_SECRET_ACCESS_KEY": "secret",
+        }
+
+    def time_of(self, path: str) -> str:
+        return self.put_at or datetime.fromtimestamp(self.times.get(path, 0), UTC).isoformat()
 
     def strikes(self, fault: str) -> bool:
         self.fired[fault] += self.fault == fault
@@ -78,10 +109,23 @@ class _Handler(BaseHTTPRequestHandler):
         if not super().parse_request():
             return False
         server = self.server
-        if server.overloaded > 0:
-            server.overloaded -= 1
+        server.requests.append((self.command, self.path))
+        self.fault = server.intercept(self.command, self.path)
+        if self.fault:
+            with server.lock:
+                server.fired[self.fault] += 1
+        if self.fault == "dropped":
+            return False
+        if server.overloaded > 0 or self.fault == "overloaded":
+            server.overloaded = max(0, server.overloaded - 1)
             status = 503
             code = b"SlowDown"
+        elif not re.match(r"/files([/?]|$)", self.path):
+            status = 404
+            code = b"NoSuchBucket"
+        elif self._exceeds_rights():
+            status = 403
+            code = b"AccessDenied"
         elif self.headers["X-Amz-Security-Token"] != server.token:
             status = 400
             code = b"ExpiredToken"
@@ -103,6 +147,15 @@ class _Handler(BaseHTTPRequestHandler):
         )
         return False
 
+    def _exceeds_rights(self) -> bool:
+        """Follows the policy in ``docs/run/backup-buckets.md``."""
+        if f"Credential={APPENDER}/" not in self.headers.get("Authorization", ""):
+            return False
+        if self.command == "DELETE":
+            return "uploadId=" not in self.path
+        creates = "?" not in self.path if self.command == "PUT" else "uploadId=" in self.path
+        return creates and self.headers["If-None-Match"] != "*"
+
     def do_PUT(self) -> None:
         server = self.server
         size = int(self.headers["Content-Length"])
@@ -115,56 +168,102 @@ class _Handler(BaseHTTPRequestHandler):
         content = _flipped(content) if server.strikes("damages") else content
         if server.strikes("full"):
             self._answer(507, b"<Error><Code>XMinioStorageFull</Code></Error>")
-        elif (
-            b64encode(sha256(content).digest()).decode() != self.headers["X-Amz-Checksum-SHA256"]
-            and server.verifies
-        ):
+        elif server.verifies and not self._matches_checksum(content):
             self._answer(400, b"<Error><Code>BadDigest</Code></Error>")
+        elif "uploadId" not in self._query:
+            self._store(content)
+        elif (parts := server.uploads.get(self._query["uploadId"])) is None:
+            self._answer(404, b"<Error><Code>NoSuchUpload</Code></Error>")
         else:
-            server.objects[self.path] = content
+            parts[int(self._query["partNumber"])] = content
+            self._answer(200, ETag=f'"{md5(content).hexdigest()}"')
+
+    def _matches_checksum(self, content: bytes) -> bool:
+        if "Content-MD5" in self.headers:
+            return b64encode(md5(content).digest()).decode() == self.headers["Content-MD5"]
+        return b64encode(sha256(content).digest()).decode() == self.headers["X-Amz-Checksum-SHA256"]
+
+    @property
+    def _query(self) -> dict[str, str]:
+        query = parse_qs(urlsplit(self.path).query, keep_blank_values=True)
+        return {name: values[0] for name, values in query.items()}
+
+    def _store(self, content: bytes) -> None:
+        server = self.server
+        path = urlsplit(self.path).path
+        with server.lock:
+            is_conditional = server.conditional and self.headers["If-None-Match"] == "*"
+            is_refused = is_conditional and path in server.objects
+            if not is_refused:
+                server.times[path] = next(server.counter)
+                server.objects[path] = content
+                server.uploads.pop(self._query.get("uploadId", ""), None)
+        if is_refused:
+            self._answer(412, b"<Error><Code>PreconditionFailed</Code></Error>")
+        else:
             self._answer(200)
+
+    def do_POST(self) -> None:
+        server = self.server
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
+        if self.fault == "late error":
+            self._answer(200, b"  <Error><Code>InternalError</Code></Error>")
+        elif "uploads" in self._query:
+            upload = f"upload+{next(server.counter)}/="
+            server.uploads[upload] = {}
+            self._answer(200, f"<Result><UploadId>{upload}</UploadId></Result>".encode())
+        elif (parts := server.uploads.get(self._query["uploadId"])) is None:
+            self._answer(404, b"<Error><Code>NoSuchUpload</Code></Error>")
+        else:
+            listed = re.findall(r'<PartNumber>(\d+)</PartNumber><ETag>"(\w+)"', body)
+            contents = [parts.get(int(number), b"") for number, _ in listed]
+            if [md5(each).hexdigest() for each in contents] != [tag for _, tag in listed]:
+                self._answer(400, b"<Error><Code>InvalidPart</Code></Error>")
+            elif any(len(each) < server.part_bytes_min for each in contents[:-1]):
+                self._answer(400, b"<Error><Code>EntityTooSmall</Code></Error>")
+            else:
+                self._store(b"".join(contents))
 
     def do_GET(self) -> None:
         server = self.server
         _, _, path, query, _ = urlsplit(self.path)
+        content = server.objects.get(path)
         if query:
-            asked = {name: values[0] for name, values in parse_qs(query).items()}
-            keys = sorted(key.removeprefix(f"{path}/") for key in server.objects)
-            keys = [
-                key
-                for key in keys
-                if key.startswith(asked["prefix"]) and key > asked.get("continuation-token", "")
-            ]
-            entry = (
-                f"<Contents><Key>%s</Key><Size>%d</Size>"
-                f"<LastModified>{server.put_at}</LastModified></Contents>"
-            )
-            page = "".join(
-                entry % (key, len(server.objects[f"{path}/{key}"])) for key in keys[:PAGE]
-            )
-            page += (
-                f"<NextContinuationToken>{keys[PAGE - 1]}</NextContinuationToken>"
-                if len(keys) > PAGE
-                else ""
-            )
-            self._answer(
-                200,
-                (
-                    "<ListBucketResult "
-                    f'xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{page}</ListBucketResult>'
-                ).encode(),
-            )
-        elif path not in server.objects:
+            self._list(path)
+        elif content is None:
             self._answer(404, b"<Error><Code>NoSuchKey</Code></Error>")
+        elif not content:
+            self._answer(416, b"<Error><Code>InvalidRange</Code></Error>")
         else:
-            start = server.range_start(int(self.headers["Range"][6:-1]))
-            size = len(server.objects[path])
-            content = server.objects[path][start:]
+            first, _, last = self.headers["Range"].removeprefix("bytes=").partition("-")
+            start = server.range_start(int(first))
+            size = len(content)
+            end = min(size, int(last) + 1) if last and start is not None else size
+            content = content[start:end]
             content = _flipped(content) if server.strikes("rots") else content
             if start is None:
                 self._answer(200, content)
             else:
-                self._answer(206, content, f"bytes {start}-{size - 1}/{size}")
+                self._answer(206, content, **{"Content-Range": f"bytes {start}-{end - 1}/{size}"})
+
+    def _list(self, path: str) -> None:
+        server = self.server
+        prefix = f"{path}/{self._query['prefix']}"
+        after = f"{path}/{self._query.get('continuation-token', '')}"
+        objects = server.objects.copy()
+        paths = sorted(each for each in objects if each.startswith(prefix) and each > after)
+        keys = {each: each.removeprefix(f"{path}/") for each in paths[: server.page]}
+        page = "".join(
+            f"<Contents><Key>{key}</Key><Size>{len(objects[each])}</Size>"
+            f"<LastModified>{server.time_of(each)}</LastModified></Contents>"
+            for each, key in keys.items()
+        )
+        if len(paths) > server.page:
+            page += f"<NextContinuationToken>{max(keys.values())}</NextContinuationToken>"
+        namespace = "http://s3.amazonaws.com/doc/2006-03-01/"
+        self._answer(
+            200, f'<ListBucketResult xmlns="{namespace}">{page}</ListBucketResult>'.encode()
+        )
 
     def do_HEAD(self) -> None:
         self.send_response(200 if self.path in self.server.objects else 404)
@@ -173,15 +272,18 @@ class _Handler(BaseHTTPRequestHandler):
 
     def do_DELETE(self) -> None:
         self.server.objects.pop(self.path, None)
+        self.server.uploads.pop(self._query.get("uploadId", ""), None)
         self._answer(204)
 
-    def _answer(self, status: int, body: bytes = b"", content_range: str = "") -> None:
+    def _answer(self, status: int, body: bytes = b"", **headers: str) -> None:
+        if self.fault == "unanswered":
+            return
         self.send_response(status)
-        if content_range:
-            self.send_header("Content-Range", content_range)
+        for name, value in headers.items():
+            self.send_header(name, value)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body)
+        self.wfile.write(body[: len(body) // 2] if self.fault == "cut" else body)
 
     def log_message(self, *_: object) -> None:
         return None

@@ -22,6 +22,7 @@ from node.backup.folder import (
 )
 from node.backup.proof import saved_value
 from node.backup.prune import remove_old
+from node.backup.retention import Keep
 from node.client.errors import CommandError, Exit
 from node.protocol.recovery.snapshot import Snapshot
 from tests.support.exits import refused
@@ -80,7 +81,7 @@ def test_a_full_disk_at_any_sync_leaves_only_complete_files(
         path = tmp_path / str(number)
         with pytest.raises(CommandError, match="make room"), writing(path) as folder:
             add(folder, snapshot())
-        assert all(map(Folder(path).check, Folder(path).files()))
+        assert all(map(Folder(path).stored.check, Folder(path).files()))
         assert not os.listdir(path / "partial")
         visible.append(Folder(path).numbers())
     assert visible == [[]] * 6 + [[1]]
@@ -123,10 +124,10 @@ def test_pruning_removes_nothing_while_a_retained_backup_is_damaged(tmp_path: Pa
         )
         (tmp_path / kept[0]).rename(tmp_path / "aside")
         with pytest.raises(CommandError, match="--give-up 2"):
-            remove_old(folder, 2)
+            remove_old(folder, Keep(2))
         assert folder.numbers() == [1, 2, 3]
         (tmp_path / "aside").rename(tmp_path / kept[0])
-        assert remove_old(folder, 2).removed == [1]
+        assert remove_old(folder, Keep(2)).removed == [1]
         assert set(folder.files()) == set(kept)
 
 
@@ -136,10 +137,10 @@ def test_symbolic_links_in_the_folder_do_not_damage_other_files(tmp_path: Path) 
     for each in others:
         each.write_text("mine")
     with writing(tmp_path / "backups") as folder:
-        (folder.path / "files/00").symlink_to(others[0].parent)
-        (folder.path / "partial/file").symlink_to(others[0])
+        (tmp_path / "backups" / "files/00").symlink_to(others[0].parent)
+        (tmp_path / "backups" / "partial/file").symlink_to(others[0])
         add(folder, snapshot())
-        remove_old(folder, 1)
+        remove_old(folder, Keep(1))
     assert [each.read_text() for each in others] == ["mine", "mine"]
 
 
@@ -150,16 +151,16 @@ def test_the_parent_of_the_folder_need_not_be_readable(
         if path == tmp_path.resolve():
             raise PermissionError(errno.EACCES, "Permission denied")
 
-    monkeypatch.setattr("node.backup.folder.fsync", fsync)
+    monkeypatch.setattr("node.backup.stores.directory.fsync", fsync)
     with writing(tmp_path / "backups") as folder:
         add(folder, snapshot())
         assert folder.numbers() == [1]
 
 
-def test_the_backup_format_follows_the_cluster_level_up_to_4(tmp_path, monkeypatch):
+def test_the_backup_format_follows_the_cluster_level(tmp_path, monkeypatch):
     backup = Backup("now", SIGNERS, {}, {}, ())
     with writing(tmp_path) as folder:
-        for level in (1, 2, 5):
+        for level in (1, 2, 5, 6):
             folder.add(backup, level)
         with monkeypatch.context() as newer:
             newer.setattr("node.backup.folder.FORMAT_MAX", 99)
@@ -169,8 +170,9 @@ def test_the_backup_format_follows_the_cluster_level_up_to_4(tmp_path, monkeypat
             None,
             2,
             4,
+            5,
             99,
         ]
         assert folder.backup(1) == folder.backup(2) == folder.backup(3) == backup
         with pytest.raises(Damaged, match=r"format 99.*newer"):
-            folder.backup(4)
+            folder.backup(5)

@@ -19,7 +19,7 @@ from node.backup.folder import (
     writing,
 )
 from node.client.errors import CommandError, Exit
-from node.command.backup.prune import prune
+from node.command.backup.prune import Periods, prune
 from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step
@@ -77,7 +77,7 @@ def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path,
         raise OSError(errno.ENOSPC, "No space left on device")
 
     fill(tmp_path, {}, {}, only_copy(1), only_copy(1))
-    monkeypatch.setattr(Folder, "_write", full)
+    monkeypatch.setattr("node.backup.stores.directory._new_file", full)
     with pytest.raises(CommandError, match=f"gitquorum backup prune {tmp_path} --keep 2$"):
         fill(tmp_path, {})
     before = sizes(tmp_path)
@@ -163,3 +163,33 @@ def test_the_advice_leads_past_several_damaged_backups(tmp_path):
     with pytest.raises(CommandError, match=r"--keep 3 --give-up 2 --give-up 3$"):
         prune(tmp_path, 3, Recorder(), give_up=[2])
     assert prune(tmp_path, 3, Recorder(), give_up=[2, 3])["kept"] == [1, 4]
+
+
+def kept_of(path, times, **counts):
+    fill(path, *({"at": f"{at}:00:00Z"} if isinstance(at, str) else at for at in times))
+    return prune(path, None, Recorder(), periods=Periods(**counts))["kept"]
+
+
+def test_the_newest_backup_of_each_hour_day_and_month_stays(tmp_path):
+    times = [
+        *("2026-10-31T23", "2026-11-01T02", "2026-11-30T02", "2026-12-30T02", "2026-12-31T02"),
+        *("2027-01-01T02", "2027-01-01T03", "2027-01-01T04", "2027-01-01T04"),
+    ]
+    assert kept_of(tmp_path, times, keep_hourly=2, keep_daily=3, keep_monthly=3) == [3, 4, 5, 7, 9]
+
+
+def test_a_wrong_time_takes_up_only_one_place(tmp_path):
+    times = ["2027-01-01T02", "2099-01-01T02", "2027-01-02T02", "2027-01-03T02", "1970-01-01T00"]
+    assert kept_of(tmp_path, times, keep_daily=3) == [3, 4, 5]
+
+
+def test_a_backup_that_missed_a_repository_does_not_stand_for_its_day(tmp_path):
+    missed = {"at": "2027-01-01T03:00:00Z", "missed": {NAME: "unreadable"}}
+    assert kept_of(tmp_path, ["2027-01-01T02", missed, "2027-01-02T02"], keep_daily=2) == [1, 3]
+
+
+@pytest.mark.parametrize("periods", [Periods(), Periods(keep_daily=0)])
+def test_pruning_that_is_told_to_keep_nothing_is_refused(tmp_path, periods):
+    fill(tmp_path, {}, {})
+    with pytest.raises(CommandError, match="say what to keep"):
+        prune(tmp_path, None, Recorder(), periods=periods)

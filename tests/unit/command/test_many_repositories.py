@@ -12,6 +12,7 @@ from node.backup.folder import Backup, Saved, backup_file, file_of, writing
 from node.backup.objects import objects_of
 from node.backup.proof import value_in
 from node.backup.prune import remove_old
+from node.backup.retention import Keep
 from node.catalog.repositories import entry_tag
 from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.client.errors import CommandError
@@ -75,7 +76,7 @@ def test_pruning_removes_nothing_if_the_temporary_folder_is_full(tmp_path, monke
             folder.add(Backup("now", SIGNERS, {}, {}, ()))
         monkeypatch.setattr(DiskMap, "__setitem__", fail)
         with pytest.raises(TemporaryFileFailed, match="set TMPDIR"):
-            remove_old(folder, 1)
+            remove_old(folder, Keep(1))
         assert folder.numbers() == [1, 2]
         assert list(folder.files()) == [unneeded]
 
@@ -122,7 +123,7 @@ def test_a_large_backup_uses_separate_table_files_in_format_3(tmp_path, monkeypa
         assert json.loads((tmp_path / backup_file(1)).read_bytes())["backup"]["names"] == {
             NAME: "acme/Web"
         }
-        assert remove_old(folder, 2).removed == [1, 2]
+        assert remove_old(folder, Keep(2)).removed == [1, 2]
         last = folder.backup(4)
         tables = [file_of(digest, "table") for digest in last.tables]
         assert last.repositories == {NAME: saved}

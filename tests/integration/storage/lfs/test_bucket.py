@@ -18,7 +18,6 @@ from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.lfs import in_bucket
-from node.storage.lfs import bucket as s3
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, stream
@@ -67,11 +66,10 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     cluster: InProcessCluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     if fault == "slow":
-        monkeypatch.setattr(s3, "SILENCE_S", 0.5)
+        monkeypatch.setattr("node.storage.s3.client.SILENCE_S", 0.5)
         server.slow_s = 60.0
     bucket = cluster[A].runtime.adapters.bucket
     await bucket.close()
-    bucket._session = None
     server.fault = fault
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)
@@ -113,7 +111,7 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
 async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
     cluster, server, monkeypatch
 ):
-    monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
+    monkeypatch.setattr(cluster[A].runtime.adapters.bucket._client, "_pauses_s", (0, 0))
     await upload(cluster, A, b"logo")
     service = cluster[A].service
     config = cluster.config(A)

@@ -18,8 +18,8 @@ from typing import Any
 from botocore.credentials import Credentials  # type: ignore[import-untyped]
 
 from node.common.text.files import InvalidFile, read_text
-from node.config import Config
 from node.ports.errors import BucketFailed
+from node.storage.s3.credential_source import CredentialSource
 
 _EXPIRED = ("ExpiredToken", "TokenRefreshRequired")
 _UNKNOWN = ("InvalidToken", "InvalidTokenId", "InvalidAccessKeyId")
@@ -29,11 +29,16 @@ REFUSALS = (*_EXPIRED, *_UNKNOWN)
 
 
 class BucketCredentials:
-    def __init__(self, config: Config) -> None:
-        self._file = config.lfs_credentials_file
-        self._profile = config.lfs_credentials_profile
+    """``setting`` is how the user names the file. ``renewal`` says how to replace keys that are not
+    in a file."""
+
+    def __init__(self, source: CredentialSource, setting: str, renewal: str) -> None:
+        self._file = source.file
+        self._profile = source.profile
+        self._setting = setting
+        self._renewal = renewal
         self._latest = Credentials(
-            config.lfs_access_key, config.lfs_secret_key, config.lfs_session_token or None
+            source.access_key, source.secret_key, source.session_token or None
         )
         self._file_problem = ""
 
@@ -45,7 +50,7 @@ class BucketCredentials:
                 self._latest = await asyncio.to_thread(_read, self._file, self._profile)
                 self._file_problem = ""
             except _Unusable as error:
-                self._file_problem = f"lfs_credentials_file {error}"
+                self._file_problem = f"{self._setting} {error}"
                 if not self._latest.access_key:
                     raise BucketFailed(self._file_problem) from None
         return self._latest
@@ -57,8 +62,8 @@ class BucketCredentials:
             return self._file_problem
         expired = f"the temporary credentials {'have' if code in _EXPIRED else 'may have'} expired"
         if self._file is not None:
-            return f"{expired}; write new ones to lfs_credentials_file"
-        return f"{expired}; set new ones and restart the node, or use lfs_credentials_file"
+            return f"{expired}; write new ones to {self._setting}"
+        return f"{expired}; {self._renewal}, or use {self._setting}"
 
 
 class _Unusable(Exception):

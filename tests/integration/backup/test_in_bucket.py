@@ -1,0 +1,164 @@
+"""Backs up a node into an encrypted bucket or folder, and restores it."""
+
+import json
+from hashlib import sha256
+
+import pytest
+
+from node.backup import Destination, saved_keys, verify_backups
+from node.client.errors import Exit
+from node.client.restoration import record_takeover
+from node.client.uploads import upload_all
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from node.command.backup.verify import verify
+from node.crypto.invitations import Welcome
+from tests.support.backup_bucket import SECRET, backup_bucket, destination
+from tests.support.exits import refused
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.fakes.s3 import APPENDER
+from tests.support.in_process.operated import operated
+from tests.support.values.lfs import pointer
+
+WEB = "acme/confidential"
+CONTENT = b"a large file"
+KEYS = Welcome({"members": [], "cluster": "production"}, {"ssh.key": b"the host key"})
+
+
+@pytest.fixture
+def server():
+    with backup_bucket() as server:
+        yield server
+
+
+@pytest.fixture
+def node(tmp_path):
+    with operated(tmp_path / "node") as node:
+        node.do("PATCH", "/access", {"acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": WEB})
+        node.work = node.server.work(commits=1)
+        (tmp_path / "large").write_bytes(CONTENT)
+        upload_all(node.url, WEB, {sha256(CONTENT).hexdigest(): tmp_path / "large"}, Recorder())
+        push_pointer(node, WEB, CONTENT)
+        yield node
+
+
+def push_pointer(node, name, content):
+    (node.work / "file.psd").write_bytes(pointer(content))
+    node.server.commit(node.work, "file.psd")
+    node.git("push", node.remote(name), "HEAD:refs/heads/main", cwd=node.work)
+
+
+def large_files(node):
+    return node.do("GET", f"/repos/{WEB}")["large_files"]
+
+
+@pytest.mark.parametrize("store", ["bucket", "folder"])
+def test_an_encrypted_backup_shows_nothing_and_restores_everything(node, server, tmp_path, store):
+    folder = tmp_path / "backups"
+    where = destination(server, access_key=APPENDER)
+    if store == "folder":
+        where = Destination(str(folder), SECRET)
+    refs = node.git("ls-remote", node.remote(WEB)).out
+    backup(node.url, where, None, Recorder(), KEYS)
+    backup(node.url, where, None, Recorder())
+    verify(where, Recorder())
+    assert saved_keys(where) == KEYS
+
+    stored = {str(file): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+    stored |= server.objects
+    assert all(each.startswith(b"age-encryption.org/v1\n") for each in stored.values() if each)
+    assert sha256(CONTENT).hexdigest() not in "".join(stored)
+
+    with operated(tmp_path / "new") as new:
+        assert restore(new.url, where, Recorder())["restored"] == [WEB]
+        assert new.git("ls-remote", new.remote(WEB)).out == refs
+        assert large_files(new) == 1
+    assert server.objects.items() <= stored.items()
+
+
+def test_a_run_and_its_pruning_make_no_request_for_an_unchanged_repository(node, server):
+    def requests_after_one_change():
+        backup(node.url, destination(server), 1, Recorder())
+        (node.work / "more").write_text(str(len(server.requests)))
+        node.server.commit(node.work, "more")
+        node.git("push", node.remote(WEB), "HEAD:refs/heads/main", cwd=node.work)
+        server.requests.clear()
+        backup(node.url, destination(server), 1, Recorder())
+        return len(server.requests)
+
+    few = requests_after_one_change()
+    for number in range(6):
+        node.do("POST", "/repos", {"repo_id": f"acme/idle-{number}"})
+        node.git("push", node.remote(f"acme/idle-{number}"), "HEAD:refs/heads/main", cwd=node.work)
+    assert requests_after_one_change() < few + 6
+    lacking = backup(node.url, destination(server), 1, Recorder())["large_files_lacking"]
+    assert len(lacking) == 6
+
+
+def test_a_file_that_has_disappeared_from_the_bucket_is_copied_again(node, server):
+    backup(node.url, destination(server), None, Recorder())
+    for kind in (".snapshot", ".pack", ".lfs"):
+        for path in [each for each in server.objects if kind in each]:
+            del server.objects[path]
+        backup(node.url, destination(server), None, Recorder())
+        verify(destination(server), Recorder())
+
+
+def test_a_run_that_is_overtaken_saves_what_the_other_run_has_seen(node, server):
+    where = destination(server)
+
+    def overtake(method, path):
+        if method == "PUT" and ".claim" in path:
+            server.intercept = lambda *_: None
+            node.do("POST", "/repos", {"repo_id": "acme/later"})
+            backup(node.url, where, None, Recorder())
+
+    server.intercept = overtake
+    result = backup(node.url, where, 1, Recorder())
+    assert result["number"] == 2
+    assert result["last_copies"] == []
+    verify(where, Recorder())
+
+
+def test_a_backup_that_may_not_prune_is_reported_as_complete_and_fails(node, server):
+    said = Recorder()
+    with refused(Exit.FAILED, "backup 1 is complete, but no old backup was removed: .*may not"):
+        backup(node.url, destination(server, access_key=APPENDER), 1, said)
+    assert len(verify_backups(destination(server), said).backups) == 1
+
+
+def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
+    node, server, tmp_path
+):
+    where = destination(server)
+    backup(node.url, where, None, Recorder())
+    before = dict(server.objects)
+    with operated(tmp_path / "new") as new:
+        restore(new.url, where, Recorder())
+        with refused(Exit.USAGE, "gitquorum take-over"):
+            backup(new.url, where, 1, Recorder())
+        assert server.objects == before
+        record_takeover(new.url)
+        assert backup(new.url, where, None, Recorder())["only_copies"] == []
+        assert backup(new.url, where, 1, Recorder())["removed"] == [1, 2]
+    with refused(Exit.USAGE, "never had"):
+        backup(node.url, where, 1, Recorder())
+
+
+def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_path):
+    folder = tmp_path / "backups"
+    backup(node.url, folder, None, Recorder(), KEYS)
+    file = folder / "keys.json"
+    good = json.loads(file.read_text())
+
+    def flaws():
+        return [each.flaw for each in verify_backups(folder, Recorder()).damages.values()]
+
+    assert flaws() == []
+    file.write_text(json.dumps(good | {"files": {"ssh.key": "b3RoZXI="}}))
+    assert flaws() == ["does not match its checksum"]
+    file.write_text("{")
+    assert flaws() == ["cannot be read"]
+    file.unlink()
+    assert flaws() == ["is missing"]
