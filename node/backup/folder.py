@@ -66,7 +66,8 @@ OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix)
 FORMAT_MAX = 5
 READS_AT_ONCE = 8
 
-_MANIFEST = re.compile(r"backups/([0-9]{1,18})\.json")
+_MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
+"""Each number has only one spelling, so no other name can take a manifest's place."""
 
 Value = TypeVar("Value")
 

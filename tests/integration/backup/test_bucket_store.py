@@ -11,7 +11,7 @@ import pyrage
 import pytest
 
 from node.backup import Keep, new_secret, prune_backups, verify_backups
-from node.backup.concurrency import Overtaken
+from node.backup.concurrency import TOMBSTONE, Overtaken
 from node.backup.folder import Backup, Saved, file_of, reading, writing
 from node.client.errors import CommandError, Exit
 from node.command.backup.listing import list_backups
@@ -191,6 +191,7 @@ def test_a_manifest_cannot_be_forged_even_with_the_public_key_or_renumbered(serv
     server.objects[MANIFEST.format(2)] = genuine
     server.objects[MANIFEST.format(3)] = pyrage.encrypt(b"\n" + content, [identity.to_public()])
     server.objects[MANIFEST.format(4)] = content
+    server.objects["/files/git/backups/1.json.age"] = TOMBSTONE
     with reading(where) as folder:
         assert [number for number, _ in folder.newest_first()] == [1]
 

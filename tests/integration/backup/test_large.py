@@ -6,8 +6,7 @@ from hashlib import sha256
 
 import pytest
 
-from node.backup import backup as backing_up
-from node.backup import rebuild
+from node.backup import objects, rebuild
 from node.client.errors import CommandError
 from node.client.rest import request
 from node.client.sending import pieces
@@ -134,7 +133,7 @@ def test_only_an_admin_can_set_or_clear_the_incomplete_marker(node):
 
 
 def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
-    search = backing_up.unlisted_pointers
+    search = objects.unlisted_pointers
     searched = []
 
     def noting(folder, register, packs):
@@ -144,7 +143,7 @@ def test_a_backup_lists_large_files_that_were_never_uploaded(node, monkeypatch):
     def lacking():
         return backup(node.url, node.backup, None, Recorder())["large_files_lacking"]
 
-    monkeypatch.setattr(backing_up, "unlisted_pointers", noting)
+    monkeypatch.setattr(objects, "unlisted_pointers", noting)
     push_file(node, "readme", b"text")
     assert lacking() == []
     assert lacking() == []
