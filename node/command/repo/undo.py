@@ -13,6 +13,7 @@ from node.answers.undo import RefChange, Reflog, RefRestored
 from node.client.errors import CommandError, Exit
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get, linearizable_reads
+from node.client.times import HELP, GivenTime, given_time, in_utc
 from node.client.writes import settled, write
 from node.command.options import Confirm, NodeUrl, RepoName
 from node.command.output import Output, table
@@ -60,6 +61,9 @@ def restore_ref(
             min=1, metavar="VERSION", help="The version in repo reflog to undo. Default: the last."
         ),
     ] = None,
+    at: Annotated[
+        str | None, typer.Option(metavar="TIME", help=f"Restore its value at this time, {HELP}.")
+    ] = None,
     as_: Annotated[
         str,
         typer.Option(
@@ -69,18 +73,20 @@ def restore_ref(
 ) -> Mapping[str, object]:
     """Restore a deleted or overwritten branch or tag.
     The same protection rules apply as for a push."""
+    if at is not None and before:
+        raise CommandError("--at and --before cannot be used together", Exit.USAGE)
+    time = None if at is None else given_time(at)
+    if time:
+        output.progress(time.reading)
     latest = _latest(url, name, ref)
     ref = latest["ref"]
     check_with = f"gitquorum repo reflog {name} {quote(latest['ref'])}"
     entries = _entries(url, name, ref, before or latest["version"])
-    entry = next((each for each in entries if each["old"]), None)
-    if entry is None or entry["old"] is None or before not in (None, entry["version"]):
-        when = f"in version {before}" if before else "since it was created"
-        raise CommandError(
-            f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND
-        )
+    if time:
+        wanted, origin = _value_at(entries, time, ref, check_with)
+    else:
+        wanted, origin = _value_before(entries, before, ref, check_with)
     current = latest["new"]
-    wanted = entry["old"]
     if as_:
         ref = as_ if as_.startswith("refs/") else f"refs/{ref.split('/')[1]}/{as_}"
         current = None
@@ -97,7 +103,7 @@ def restore_ref(
         "nothing was restored",
         RefRestored,
     )
-    message = f"restored {ref} to {wanted[:10]}, the value before version {entry['version']}"
+    message = f"restored {ref} to {wanted[:10]}, {origin}"
     if current:
         message += (
             f"\nto undo this: gitquorum repo restore-ref {name} {quote(ref)} --before "
@@ -105,6 +111,34 @@ def restore_ref(
         )
     output.result(result, message)
     return result
+
+
+def _value_before(
+    entries: Iterator[RefChange], before: int | None, ref: str, check_with: str
+) -> tuple[str, str]:
+    """Returns the value to restore, and its description."""
+    entry = next((each for each in entries if each["old"]), None)
+    if entry is None or entry["old"] is None or before not in (None, entry["version"]):
+        when = f"in version {before}" if before else "since it was created"
+        raise CommandError(
+            f"{ref} was not moved or deleted {when}; see: {check_with}", Exit.NOT_FOUND
+        )
+    return entry["old"], f"the value before version {entry['version']}"
+
+
+def _value_at(
+    entries: Iterator[RefChange], time: GivenTime, ref: str, check_with: str
+) -> tuple[str, str]:
+    """Like ``_value_before``, but takes the value of the last update that is not after ``time``."""
+    entry = next((each for each in entries if time.includes(_time_of(each))), None)
+    if entry is None or entry["new"] is None:
+        why = "had been deleted" if entry else "has no update"
+        raise CommandError(f"{ref} {why} by {in_utc(time.at)}; see: {check_with}", Exit.NOT_FOUND)
+    return entry["new"], f"the value of version {entry['version']}, of {in_utc(_time_of(entry))}"
+
+
+def _time_of(entry: RefChange) -> datetime:
+    return datetime.fromtimestamp(entry["at_ms"] / 1000, UTC)
 
 
 def _latest(url: str, name: str, ref: str) -> RefChange:
@@ -141,7 +175,7 @@ def _entries(url: str, name: str, ref: str, until: int | None = None) -> Iterato
 
 
 def _row(entry: RefChange) -> tuple[object, ...]:
-    at = datetime.fromtimestamp(entry["at_ms"] / 1000, UTC).strftime("%Y-%m-%d %H:%M:%S")
+    at = _time_of(entry).strftime("%Y-%m-%d %H:%M:%S")
     return (
         entry["version"],
         at,

@@ -55,6 +55,24 @@ def repo(node):
     return Repository(node)
 
 
+def test_a_branch_returns_to_its_value_at_a_time(node, repo, monkeypatch):
+    def an_hour_per_version(*arguments):
+        return (each | {"at_ms": each["version"] * 3_600_000 + 500} for each in entries(*arguments))
+
+    entries = undo._entries
+    monkeypatch.setattr(undo, "_entries", an_hour_per_version)
+    for change in ("main~1:refs/heads/topic", ":topic", "main~2:refs/heads/topic"):
+        repo.push(change)
+    assert repo.restore("topic", at="1970-01-01 03:00 UTC")["new"] == node.commits[1]
+    assert repo.restore("topic", at="1970-01-01 03:59+01:00")["new"] == node.commits[2]
+    assert repo.refs()[TOPIC] == node.commits[2]
+    for at, said in (("01:00", "has no update"), ("04:30", "had been deleted")):
+        with pytest.raises(CommandError, match=said):
+            repo.restore("topic", at=f"1970-01-01 {at} UTC")
+    with pytest.raises(CommandError, match="together"):
+        repo.restore("topic", at="1970-01-01 03:00", before=3)
+
+
 def test_a_deleted_branch_and_tag_are_restored_by_an_ordinary_push(node, repo):
     repo.push("v1")
     before = repo.refs()
