@@ -43,9 +43,11 @@ from broker.direct_server import DirectServer
 from node.catalog.nodes import NodeRecord
 from node.common.dialer import Dialer
 from node.common.logs import configure
+from node.common.platform.interpreter import watch_python
 from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.resolver import ADDRESSES
+from node.common.tasks import cancel_all
 from node.common.text.files import InvalidFile
 from node.config import Config, plain
 from node.crypto.broker_tls import broker_context
@@ -254,11 +256,15 @@ async def _live(
         return following
 
     task = asyncio.create_task(follow(), name="follow")
+    python = asyncio.create_task(
+        watch_python(runtime.readiness.degradation.on_python_changed), name="python"
+    )
     told_to_stop = True
     try:
         metrics = _metrics(config, runtime, partial(front.readings, journal, store))
         told_to_stop = await _run(runtime, front, metrics)
     finally:
+        await cancel_all([python])
         await front.close()
         if not front.cut.is_set():
             task.cancel()

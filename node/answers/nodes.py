@@ -213,7 +213,7 @@ class Health(Pulse, total=False):
     degraded: Annotated[
         str,
         Default(""),
-        "disk_failed, building_index, network, disk_full, disk_slow or behind. "
+        "disk_failed, building_index, network, disk_full, python, disk_slow or behind. "
         "Empty for a healthy node.",
     ]
     cluster_id: Annotated[

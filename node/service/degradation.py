@@ -14,6 +14,7 @@ from node.maintenance.repair.lag_detector import LagDetector
 from node.peers.peers import Peers
 from node.protocol.messages import Condition
 from node.protocol.model.ids import NodeId
+from node.protocol.model.reasons import Reason
 from node.replica.host import ReplicaHost
 from node.service.disk import Disk
 from node.service.sick_network import SickNetwork
@@ -34,6 +35,7 @@ class Cause(Enum):
     BUILDING_INDEX = "building_index"
     NETWORK = "network"
     DISK_FULL = "disk_full"
+    PYTHON = "python"
     DISK_SLOW = "disk_slow"
     BEHIND = "behind"
 
@@ -42,13 +44,14 @@ _SEVERITY = {
     "": 0,
     Cause.BEHIND.value: 1,
     Cause.DISK_SLOW.value: 1,
-    Cause.DISK_FULL.value: 2,
-    Cause.NETWORK.value: 3,
-    Cause.BUILDING_INDEX.value: 3,
-    Cause.DISK_FAILED.value: 3,
+    Cause.PYTHON.value: 2,
+    Cause.DISK_FULL.value: 3,
+    Cause.NETWORK.value: 4,
+    Cause.BUILDING_INDEX.value: 4,
+    Cause.DISK_FAILED.value: 4,
 }
 """A node at 1 serves every request, but late.
-At 2 it refuses pushes, and at 3 it may refuse anything."""
+At 2 it fails to render pages, at 3 it refuses pushes, and at 4 it may refuse anything."""
 
 
 class Rights(Protocol):
@@ -76,6 +79,10 @@ class Degradation:
         self._disk = disk
         self._rights = rights
         self._lag_detector = lag_detector
+        self._python_problem = ""
+
+    def on_python_changed(self, problem: str) -> None:
+        self._python_problem = problem
 
     @property
     def cause(self) -> Cause | None:
@@ -88,6 +95,8 @@ class Degradation:
             return Cause.NETWORK
         if self._disk.short:
             return Cause.DISK_FULL
+        if self._python_problem:
+            return Cause.PYTHON
         if self.slow_disk.slow:
             return Cause.DISK_SLOW
         return Cause.BEHIND if self._exceeds(self._lag_detector.behind_s, NODE_BEHIND_S) else None
@@ -124,6 +133,8 @@ class Degradation:
                     f"disk slow: a write takes {self.slow_disk.delay_s:.1f} s, "
                     "much longer than on another node"
                 )
+            case Cause.PYTHON:
+                return Reason.PYTHON_REPLACED.worded(self._python_problem)
             case Cause.NETWORK:
                 return (
                     "network faulty: this node cannot exchange data with a majority "
@@ -160,8 +171,8 @@ class Degradation:
 
     def should_be_avoided(self, voters: Iterable[NodeId]) -> bool:
         """Whether load balancers should avoid this node, because it is degraded and cannot forward
-        all requests. That is so if no other voter reports, or if a better one does but SSH keys
-        cannot be looked up here. Equally degraded nodes stay, and so does a node that is only slow
+        all requests. That is so if no other voter reports, or if a better one does but SSH or
+        pages fail here. Equally degraded nodes stay, and so does a node that is only slow
         or behind, because it can still serve every request. A node with a faulty network never
         stays: a peer has confirmed that it is better off."""
         if self.network.sick:
@@ -170,6 +181,8 @@ class Degradation:
         others = self._peers.others.intersection(voters)
         if cause is None or cause in (Cause.BEHIND, Cause.DISK_SLOW) or not others:
             return False
+        if cause is Cause.PYTHON:
+            return bool(self.better(cause, others))
         if others.isdisjoint(self._peers.conditions):
             return True
         return cause is Cause.BUILDING_INDEX and bool(self.better(cause, others))

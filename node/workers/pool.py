@@ -21,6 +21,7 @@ from msgspec.structs import astuple
 
 from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.platform.interpreter import REINSTALL
 from node.common.tasks import Tasks
 from node.ports.errors import Busy
 from node.protocol.model.ids import RepoId
@@ -155,9 +156,12 @@ class Workers:
                 return process
 
         command = (sys.executable, "-P", "-m", "node.workers.worker")
-        process = await asyncio.create_subprocess_exec(
-            *command, stdin=PIPE, stdout=PIPE, env=self._environment, process_group=0
-        )
+        try:
+            process = await asyncio.create_subprocess_exec(
+                *command, stdin=PIPE, stdout=PIPE, env=self._environment, process_group=0
+            )
+        except FileNotFoundError as error:
+            raise Busy(f"this node's Python was removed; an operator must {REINSTALL}") from error
         try:
             async with asyncio.timeout(START_S):
                 await _read_frame(process)

@@ -3,6 +3,7 @@ only the standard library.
 
     releases     the folders in /opt/gitquorum, and which of them is active
     build        makes a release from the checkout
+    launcher     the release's program, which checks that its Python still exists
     service      the node's systemd unit
     probe        asks a release whether it can run the node
     cluster      reads ``gitquorum status``, and waits for the cluster

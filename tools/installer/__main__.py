@@ -58,6 +58,11 @@ def _previous(releases: Releases) -> Release:
             "this machine has no earlier release; to install 0.5.0 or later, "
             "run make install in its checkout"
         )
+    if not previous.python.exists():
+        raise InstallError(
+            f"the Python of {previous} has been removed; to return to that version, "
+            "run make install in its checkout"
+        )
     return previous
 
 

@@ -14,6 +14,7 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from tools.installer.launcher import write_launcher
 from tools.installer.output import InstallError, run, say
 from tools.installer.releases import Release, Releases, sync
 
@@ -158,6 +159,7 @@ def _fill(release: Release, python: Path, sources: Mapping[str, bytes], lock: in
         "0",
         release.folder / "lib",
     )
+    write_launcher(release, sys.implementation.cache_tag)
     step("start the new release", release.program, "--version")
     shutil.rmtree(work)
     run(

@@ -66,8 +66,13 @@ class Status:
         return "; ".join(
             f"{name} ({node['reason']})"
             for name, node in self.nodes.items()
-            if name != me and not node["ready"]
+            if name != me and not (node["ready"] or self._only_lacks_python(name))
         )
+
+    def _only_lacks_python(self, node: str) -> bool:
+        """Such a node still votes. After an upgrade of all machines, each needs make install."""
+        health = self.health(node)
+        return health.get("problem_code") == "python-replaced" and bool(health.get("write_ready"))
 
     def uncounted_by(self, node: str) -> list[str]:
         """Names the nodes of its region that do not count this node in their quorums, although it

@@ -217,6 +217,8 @@ User=gitquorum
 ExecStart={program} serve --config {place}/node.toml
 Restart=always
 RestartSec=2
+# The program exits with 78 if its Python is gone, which only make install repairs.
+RestartPreventExitStatus=78
 # Only the node gets SIGTERM, so that the git processes of running requests can finish.
 KillMode=mixed
 TimeoutStopSec=30

@@ -26,6 +26,7 @@ _DEGRADED = {
         "problem",
         "see the findings about links, and docs/run/network.md; the node resumes by itself",
     ),
+    "python": ("problem", "as root, in a checkout of gitquorum on its machine: make install"),
     "behind": (
         "note",
         "wait; if its versions in gitquorum status do not rise, check its network and log",

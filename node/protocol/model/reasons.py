@@ -62,6 +62,7 @@ class Reason(Enum):
     REJOINING = "rejoining"
     WRONG_VERSION = "wrong-version"
     UNREACHABLE = "unreachable"
+    PYTHON_REPLACED = "python-replaced"
 
     def sentence(self, *names: object, note: str = "") -> "Sentence":
         """Returns the fixed sentence of this reason."""

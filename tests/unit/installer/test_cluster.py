@@ -33,6 +33,13 @@ def test_a_node_that_stops_during_the_wait_for_the_turn_is_noticed(clock):
         await_turn(lambda: Status(status(down=["node-1"] if clock.now else [])), "node-2")
 
 
+@pytest.mark.parametrize(("code", "is_down"), [("python-replaced", False), ("", True)])
+def test_a_node_that_only_lacks_its_python_does_not_block_the_others_repair(code, is_down):
+    state = status(down=["node-3"])
+    state["nodes"][2]["health"] = {"write_ready": True, "degraded": "python", "problem_code": code}
+    assert bool(Status(state).others_down("node-2")) is is_down
+
+
 def test_a_status_that_outlasts_every_turn_is_not_trusted(clock):
     with pytest.raises(InstallError, match="cannot take turns"):
         await_turn(lambda: clock.sleep(SLOT_S) or Status(status()), "node-1")

@@ -14,7 +14,9 @@ from node.command.output import Output
 from node.protocol.levels import HIGHEST
 from node.storage.journal.schema import open_database
 from tools.installer import build
+from tools.installer.launcher import NEEDS_INSTALL, write_launcher
 from tools.installer.output import InstallError
+from tools.installer.releases import Release
 from tools.installer.service import Service
 from tools.installer.switch import PROBE
 
@@ -62,6 +64,22 @@ def test_a_failed_build_leaves_nothing_and_a_complete_one_is_reused(fresh, check
             f"1.0-{build.digest(build.read_sources(checkout), Path('/bin/false'))}"
         )
         assert build.build(checkout, fresh.releases, lock) == complete
+
+
+@pytest.mark.parametrize("fault", ["", "removed", "other version"])
+def test_a_release_whose_python_is_gone_names_make_install(tmp_path, fault):
+    release = Release(tmp_path)
+    write_launcher(
+        release, "cpython-27" if fault == "other version" else sys.implementation.cache_tag
+    )
+    release.python.symlink_to("/missing" if fault == "removed" else sys.executable)
+    (tmp_path / "libexec/node").mkdir()
+    (tmp_path / "libexec/node/__init__.py").touch()
+    (tmp_path / "libexec/node/__main__.py").write_text("import sys\ndef main(): print(sys.argv)")
+    ran = subprocess.run([release.program, "a b"], capture_output=True, text=True, check=False)
+    assert ran.returncode == (NEEDS_INSTALL if fault else 0)
+    assert ("make install" in ran.stderr) == bool(fault)
+    assert ran.stdout == ("" if fault else f"{[str(release.program), 'a b']}\n")
 
 
 def test_the_units_variables_are_read_as_systemd_reads_them(fresh):

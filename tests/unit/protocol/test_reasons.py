@@ -41,7 +41,8 @@ superseded repository-absent repository-exists
 gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
 partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \
-no-member key-unknown certificate-out-of-date rejoining wrong-version unreachable"""
+no-member key-unknown certificate-out-of-date rejoining wrong-version unreachable \
+python-replaced"""
 
 MAIN = "refs/heads/main"
 TOPIC = "refs/heads/topic"
