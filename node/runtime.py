@@ -406,7 +406,7 @@ class Runtime:
         )
         yield from readings.of_data(config, report, self.health.data)
         yield from readings.of_sizes(config, self.housekeeping.usage)
-        yield from readings.of_moves(self.activity.transfers)
+        yield from readings.of_moves(self.activity.transfers, self.cluster.catalog)
         yield from readings.of_outposts(self.cluster.outposts, self.env.clock.wall_ms())
         yield from readings.of_hooks(self.hooks)
 

@@ -85,6 +85,8 @@ class Sender:
         self._sending: list[Backlog] = []
         """The backlog of each delivery in progress."""
         self._has_hooks = False
+        self._follows = False
+        """Whether the last round has read the journal."""
         self._upkeep_at = 0.0
 
     async def run(self) -> None:
@@ -96,8 +98,10 @@ class Sender:
                     await self._records_changed.wait()
                     continue
                 await self._round()
+                self._follows = True
                 await self._upkeep()
             except NodeError as error:  # the journal's failures are reported where they happen
+                self._follows = False
                 log.debug("hooks are tried again in the next round", error=str(error))
             await self._cursors.save()
             await asyncio.sleep(ROUND_S)
@@ -112,9 +116,12 @@ class Sender:
             with suppress(NodeError):
                 await self._follower.save()
 
-    def oldest_s(self) -> float:
-        """Returns the seconds since this node learned of the oldest undelivered event."""
-        return self.backlogs.oldest_s(self._env.clock.now())
+    def oldest_s(self) -> float | None:
+        """Returns the seconds since this node learned of the oldest undelivered event, or ``None``
+        if it knows of none, but cannot look for new ones."""
+        oldest_s = self.backlogs.oldest_s(self._env.clock.now())
+        is_informed = self._follows if self._has_hooks else self._access.known
+        return oldest_s if oldest_s or is_informed else None
 
     async def page(self, asked: HookCursors) -> HookCursorPage:
         """Answers a peer's query."""

@@ -31,9 +31,9 @@ def _room(data_dir: Path) -> Iterator[Reading]:
     usage = shutil.disk_usage(data_dir)
     yield Reading("disk_size_bytes", usage.used + usage.free)
     yield Reading("disk_free_bytes", usage.free)
-    yield Reading(
-        "journal_bytes", sum(file.stat().st_size for file in data_dir.glob(JOURNAL_FILES))
-    )
+    sizes = [file.stat().st_size for file in data_dir.glob(JOURNAL_FILES)]
+    if sizes:
+        yield Reading("journal_bytes", sum(sizes))
 
 
 def _backup(node_folder: Path) -> Iterator[Reading]:

@@ -149,15 +149,21 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "Time from a prepare to the peer's vote: the round trip plus its disk write.",
             peer=PEERS,
         ),
-        gauge(
-            "behind_seconds",
-            "Upper bound on the age of this node's data: "
-            "how long it has lacked a change or a majority.",
+        optional(
+            gauge(
+                "behind_seconds",
+                "Upper bound on the age of this node's data: "
+                "how long it has lacked a change or a majority. "
+                "Absent while it is not serving.",
+            )
         ),
-        gauge(
-            "doubt_seconds",
-            "Age of the oldest change that this node has accepted, "
-            "and whose outcome it does not know.",
+        optional(
+            gauge(
+                "doubt_seconds",
+                "Age of the oldest change that this node has accepted, "
+                "and whose outcome it does not know. "
+                "Absent if unknown.",
+            )
         ),
         gauge(
             "alarms",
@@ -195,10 +201,13 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             )
         ),
         gauge("clock_seconds", "The current time on this node's clock."),
-        gauge(
-            "clock_skew_seconds",
-            "How far this node's clock is ahead of a majority of the members. "
-            "Negative if it is behind.",
+        optional(
+            gauge(
+                "clock_skew_seconds",
+                "How far this node's clock is ahead of a majority of the members. "
+                "Negative if it is behind. "
+                "Absent while too few clocks are known.",
+            )
         ),
     ),
     "Limits": (
@@ -269,17 +278,28 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         ),
     ),
     "Placement": (
-        gauge(
-            "under_replicated",
-            "Repositories with too few live copies. Each is counted by one node, so add them up.",
+        optional(
+            gauge(
+                "under_replicated",
+                "Repositories with too few live copies. "
+                "Each is counted by one node, so add them up. "
+                "Absent until they are counted.",
+            )
         ),
-        gauge(
-            "read_replicas",
-            "Repositories that this node keeps without a vote. `behind_seconds` shows their lag.",
+        optional(
+            gauge(
+                "read_replicas",
+                "Repositories that this node keeps without a vote. "
+                "`behind_seconds` shows their lag. "
+                "Absent until they are counted.",
+            )
         ),
-        gauge(
-            "moves_pending",
-            "Copies that are still to be made. Each is counted by one node, so add them up.",
+        optional(
+            gauge(
+                "moves_pending",
+                "Copies that are still to be made. Each is counted by one node, so add them up. "
+                "Absent until they are counted.",
+            )
         ),
         counter("handovers_total", "Changes of a repository's voters that this node has made."),
         counter(
@@ -305,7 +325,12 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "Attempts to deliver a webhook event, summed over all hooks.",
             told=("ok", "failed"),
         ),
-        gauge("hook_oldest_seconds", "Age of the oldest event that waits for its receiver."),
+        optional(
+            gauge(
+                "hook_oldest_seconds",
+                "Age of the oldest event that waits for its receiver. Absent if unknown.",
+            )
+        ),
         counter(
             "dropped_total",
             "Log lines and traces that were dropped so that no push waits for them.",

@@ -17,6 +17,7 @@ from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.usage import Usage
 from node.membership.membership import Membership
+from node.peers.catalog import Catalog
 from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.replica.alarms import Alarms
@@ -61,10 +62,13 @@ def of_state(
     )
     if cause := readiness.degradation.cause:
         yield Reading("degraded", 1, (cause.value,))
-    yield Reading("behind_seconds", readiness.behind_s)
-    yield Reading("doubt_seconds", replicas.doubt_s)
+    if ready:
+        yield Reading("behind_seconds", readiness.behind_s)
+    if ready or replicas.doubt_s:
+        yield Reading("doubt_seconds", replicas.doubt_s)
     yield Reading("clock_seconds", time.time())
-    yield Reading("clock_skew_seconds", env.clock.skew_s)
+    if env.clock.bounds().known:
+        yield Reading("clock_skew_seconds", env.clock.skew_s)
 
 
 def of_credentials(access: Access, certificate: ServerCertificate | None) -> Iterator[Reading]:
@@ -120,10 +124,13 @@ def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
             yield from each("repository_bytes", sizes.largest)
 
 
-def of_moves(transfers: Transfers) -> Iterator[Reading]:
-    yield Reading("under_replicated", transfers.progress.under_replicated)
-    yield Reading("read_replicas", transfers.progress.read_replicas)
-    yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
+def of_moves(transfers: Transfers, catalog: Catalog) -> Iterator[Reading]:
+    """A cluster without lists does not place repositories, so it has nothing to count."""
+    progress = transfers.progress
+    if progress.version or (catalog.loaded and not catalog.enabled):
+        yield Reading("under_replicated", progress.under_replicated)
+        yield Reading("read_replicas", progress.read_replicas)
+        yield Reading("moves_pending", sum(progress.incoming.values()))
     yield Reading("handovers_total", transfers.handovers)
     yield Reading("moved_bytes_total", transfers.received_bytes)
 
@@ -138,7 +145,8 @@ def of_outposts(outposts: OutpostView, now_ms: int) -> Iterator[Reading]:
 
 def of_hooks(hooks: Sender) -> Iterator[Reading]:
     yield from each("hook_events_total", hooks.delivery.results)
-    yield Reading("hook_oldest_seconds", hooks.oldest_s())
+    if (oldest_s := hooks.oldest_s()) is not None:
+        yield Reading("hook_oldest_seconds", oldest_s)
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:

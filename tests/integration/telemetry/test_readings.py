@@ -47,6 +47,20 @@ async def test_a_node_is_still_healthy_after_ten_idle_minutes() -> None:
 
 
 @simulated
+async def test_a_node_that_knows_nothing_yet_reports_no_zeros() -> None:
+    async with InProcessCluster(access="tokens", replicas=3) as cluster:
+        unknown = ("clock_skew_seconds", "under_replicated", "moves_pending", "hook_oldest_seconds")
+        await asyncio.sleep(30)
+        assert [name for name in unknown if name not in figures(cluster)] == []
+        cluster.network.cut = {frozenset((A, B)), frozenset((A, C))}
+        await cluster[A].release().stop()
+        await cluster[A].start()
+        await asyncio.sleep(30)
+        await cluster[A].runtime.placement.rebalancer.leave("it rejoins, and must count again")
+        assert [name for name in unknown if name in figures(cluster)] == []
+
+
+@simulated
 async def test_scrapes_query_no_peer_and_do_not_wake_an_idle_node() -> None:
     async with InProcessCluster() as cluster:
         await asyncio.sleep(60)

@@ -55,7 +55,8 @@ async def filled(cluster, count, content=LARGE):
 
 
 def total(cluster, metric):
-    return sum(Figures.of(box.runtime)(metric) for box in cluster.boxes.values() if box.up)
+    figures = [Figures.of(box.runtime) for box in cluster.boxes.values() if box.up]
+    return sum(each(metric) for each in figures if metric in each)
 
 
 @pytest.mark.slow
