@@ -4,7 +4,7 @@ from copy import deepcopy
 
 from tests.stateful.model import Backups, Model
 from tests.stateful.rules import backups, refs, repositories, restores, rule, settings, statuses
-from tests.stateful.scenario import NoEffect
+from tests.stateful.scenario import NoEffect, require
 
 
 @rule(1)
@@ -35,6 +35,7 @@ def roll_back(s):
     for action in s.rng.sample((back_up_and_keep_one, restore_after_loss), 2):
         s.write_randomly(s.pick((0, 6)))
         s.attempt(action)
+    require(not _awaits_takeover(s), "a restore after a rollback has held the cluster back")
     if s.chance(0.3):
         s.attempt(backups.prune)
 
@@ -43,12 +44,22 @@ def roll_back(s):
 def lose_all_disks(s):
     if backups.back_up(s).code:
         raise NoEffect
+    last_of_original = max(s.backups.saved)
     s.cluster.found_again()
     _replace_model(s, Model())
     if s.chance(0.5):
         back_up_and_keep_one(s)
+    newest = s.backups.saved and max(s.backups.saved)
     restore_after_loss(s)
+    if newest == last_of_original:
+        require(_awaits_takeover(s), "the new cluster has taken over without being told to")
+    require(not s.cluster.operate("take-over").code, "the takeover has failed")
+    require(not _awaits_takeover(s), "the cluster still waits after the takeover")
     s.backups = Backups(s.backups.folder + 1)
+
+
+def _awaits_takeover(s):
+    return s.read("/-/restoration")["awaits_takeover"]
 
 
 def _replace_model(s, model):
