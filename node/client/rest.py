@@ -21,7 +21,7 @@ from dataclasses import dataclass
 from functools import partial
 from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
 from socket import socket
-from ssl import SSLCertVerificationError, SSLError
+from ssl import SSLCertVerificationError, SSLContext, SSLError
 from typing import Any, Protocol, TypeVar, cast, overload
 from urllib.parse import quote, urlsplit
 
@@ -362,16 +362,21 @@ class Response:
         return int(seconds) if seconds.isdecimal() and len(seconds) < 10 else None
 
 
-def connection_to(base_url: str, timeout_s: float, *, verify: bool = True) -> HTTPConnection:
+def connection_to(
+    base_url: str, timeout_s: float, *, verify: bool | SSLContext = True
+) -> HTTPConnection:
+    """``verify`` may be a TLS context, which then replaces the usual CAs."""
     connection = _unopened(base_url, timeout_s, verify)
     connection._create_connection = names.connect  # type: ignore[attr-defined]
     return connection
 
 
-def _unopened(base_url: str, timeout_s: float, verify: bool) -> HTTPConnection:
+def _unopened(base_url: str, timeout_s: float, verify: bool | SSLContext) -> HTTPConnection:
     parts = urlsplit(base_url)
     if parts.scheme == "https":
-        if verify:
+        if isinstance(verify, SSLContext):
+            tls = verify
+        elif verify:
             tls = trust.tls_context(base_url)
         else:
             # A top-level import would slow down every command.

@@ -73,6 +73,8 @@ def save(login: Login, user: str, token: str, ca: str) -> None:
     write_private_text(login.credential_file, f"username={user}\npassword={token}\n")
     if ca:
         write_private_text(login.ca_file, ca)
+    else:
+        login.ca_file.unlink(missing_ok=True)
     _keep([*(each for each in logins() if not set(each.urls) & set(login.urls)), login])
 
 

@@ -57,10 +57,10 @@ def ca_file(url: str) -> Path | None:
     login = store.find(url)
     if login and login.ca_file.exists():
         return login.ca_file
-    return _named_file()
+    return named_file()
 
 
-def _named_file() -> Path | None:
+def named_file() -> Path | None:
     named = os.environ.get("SSL_CERT_FILE") or os.environ.get("GIT_SSL_CAINFO")
     return Path(named) if named and os.access(named, os.R_OK) and os.path.isfile(named) else None
 
@@ -88,7 +88,7 @@ def git_settings(url: str) -> list[tuple[str, str]]:
     # Any member may have a certificate from another CA instead.
     if any(file == own for own, _ in _local):
         folder = folder or ssl.get_default_verify_paths().capath
-        named = _named_file() if file else None
+        named = named_file() if file else None
         if file and named:
             file = Path(_joined(file, named).name)
     with suppress(OSError):  # git reports a file that it cannot read.

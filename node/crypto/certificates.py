@@ -14,6 +14,8 @@ from cryptography.x509.oid import NameOID
 from node.common.text.files import decode
 
 AUTHORITY_NAME = "gitquorum CA"
+OTHER_CA = "other-ca-expected"
+"""A file beside a certificate of the cluster's CA, which only stands in for one of another CA."""
 
 
 def issued_by_cluster(certificate: bytes) -> bool:

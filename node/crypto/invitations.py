@@ -48,7 +48,7 @@ class Welcome(msgspec.Struct, frozen=True):
     settings: dict[str, Any]
     files: dict[str, bytes]
     other_ca: bool = False
-    """Whether the sender serves a certificate that the cluster's CA has not issued."""
+    """Whether clients expect a certificate that the cluster's CA has not issued."""
 
     def seal(self, request: JoinRequest, sign: Callable[[bytes], bytes]) -> bytes:
         """Encrypts this message to the requester's key, and signs the result.

@@ -16,6 +16,8 @@ from typing import Any
 
 import structlog
 from cryptography import x509
+from cryptography.exceptions import UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
 from node.common.text.files import InvalidFile, read_text
 from node.config import Config
@@ -31,6 +33,12 @@ POLL_S = 1.0
 
 NO_CHECK_TIME = 0x200000
 """OpenSSL's X509_V_FLAG_NO_CHECK_TIME. Python does not define this constant."""
+
+_TOO_WEAK = {
+    "EE_KEY_TOO_SMALL": "its key is too short",
+    "CA_KEY_TOO_SMALL": "the key of its CA is too short",
+    "CA_MD_TOO_WEAK": "it is signed with an outdated hash function",
+}
 
 log = structlog.get_logger(__name__)
 
@@ -126,11 +134,7 @@ class ServerCertificate:
         except (InvalidFile, KeyRefused) as error:
             raise CertificateRefused(str(error)) from error
         except ssl.SSLError as error:
-            if error.reason == "KEY_VALUES_MISMATCH":
-                reason = f"does not belong to {self._certificate}"
-            else:
-                reason = "is not an unencrypted private key in PEM"
-            raise CertificateRefused(f"tls_key: {self._key} {reason}") from error
+            raise CertificateRefused(_fault_of(self._certificate, self._key, error)) from error
         except OSError as error:
             raise CertificateRefused(
                 f"{error.filename or self._key} cannot be read: {error.strerror}"
@@ -139,6 +143,28 @@ class ServerCertificate:
             raise CertificateRefused(
                 f"tls_certificate: {self._certificate} is not a certificate in PEM format"
             ) from error
+
+
+def _fault_of(certificate: Path, key: Path, error: ssl.SSLError) -> str:
+    """Says which of the two files OpenSSL has refused, and why. Its own error names neither."""
+    try:
+        chain = read_text(certificate, errors="replace")
+        certificates = x509.load_pem_x509_certificates(chain.encode())
+        private = load_pem_private_key(read_text(key, errors="replace").encode(), None)
+        matches = [each.public_key() == private.public_key() for each in certificates]
+    except (OSError, ValueError, TypeError, UnsupportedAlgorithm):
+        return f"tls_key: {key} is not an unencrypted private key in PEM"
+    if not any(matches):
+        return f"tls_key: {key} does not belong to {certificate}"
+    if "----------BEGIN" in chain:
+        fault = "has two certificates without a line break between them; add one before -----BEGIN"
+    elif not matches[0]:
+        fault = "must begin with the node's own certificate, followed by those of its CAs"
+    elif error.reason in _TOO_WEAK:
+        fault = f"is too weak for clients: {_TOO_WEAK[error.reason]}"
+    else:
+        fault = "is not valid PEM; check that every BEGIN and END line stands alone"
+    return f"tls_certificate: {certificate} {fault}"
 
 
 @contextmanager

@@ -6,7 +6,7 @@ from urllib.parse import unquote, urlsplit
 
 from node.config import Config, Member
 from node.crypto.broker_tls import BROKER_CA, broker_ca
-from node.crypto.certificates import issued_by_cluster
+from node.crypto.certificates import OTHER_CA, issued_by_cluster
 from node.crypto.hook_keys import successor_of
 from node.crypto.invitations import Welcome
 
@@ -64,7 +64,8 @@ def welcome(config: Config, members: Iterable[Member]) -> Welcome:
         settings["amqp_ca"] = BROKER_CA
     certificate = config.tls_certificate
     from_other_ca = bool(certificate and not issued_by_cluster(certificate.read_bytes()))
-    return Welcome(settings, files, from_other_ca)
+    awaits_one = bool(certificate and certificate.with_name(OTHER_CA).exists())
+    return Welcome(settings, files, from_other_ca or awaits_one)
 
 
 def shares_host(url: str, others: Iterable[str]) -> bool:

@@ -32,6 +32,7 @@ from node.command.deploy.machines import (
     make_node_folder,
     start_commands,
 )
+from node.command.deploy.other_ca import expect_other_ca, keep_certificate
 from node.command.local import authority, processes
 from node.command.local.home import ClusterNode
 from node.command.local.init import settings_toml
@@ -111,19 +112,16 @@ def redeem(place: ClusterNode, invitation: InvitationText, output: Output, made_
         raise CommandError(str(error)) from error
     url: str = next(each["url"] for each in welcome.settings["members"] if each["id"] == place.id)
     if not place.config.exists():
-        write_keys(place.folder, welcome, output)
+        write_keys(place.folder, welcome)
         configure(place, url, welcome.settings | {"existing_cluster": True}, output, made_by)
     return url
 
 
-def write_keys(folder: Path, shared: Welcome, output: Output) -> None:
+def write_keys(folder: Path, shared: Welcome) -> None:
     for name, content in shared.files.items():
         write_private_text(folder / Path(name).name, content)
     if shared.other_ca:
-        output.warning(
-            "the cluster's clients expect a certificate from another CA; afterwards, run: "
-            "gitquorum install-certificate"
-        )
+        expect_other_ca(folder)
 
 
 def is_invited(place: ClusterNode, invitation: InvitationText) -> bool:
@@ -157,6 +155,7 @@ def configure(
         for name in settings.keys() & {"ssh_port", "metrics_port"}:
             del settings[name]
             output.warning(f"{name} is not set, because another node runs on this host")
+    keep_certificate(folder, parts.hostname or "", output)
     if "tls_certificate" in settings and not (folder / authority.CERTIFICATE).exists():
         if (folder / authority.CA_KEY).exists():
             authority.issue(folder, [parts.hostname or "", *shared.get("host_names", ())])

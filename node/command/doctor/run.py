@@ -22,6 +22,7 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
+    certificates,
     clocks,
     disks,
     dns,
@@ -248,6 +249,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
 
     # These must not block recovery advice.
+    found += certificates.same_authority(statuses)
     found += restoration.taken_over(statuses)
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)

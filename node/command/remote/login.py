@@ -10,7 +10,7 @@ import re
 import ssl
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated
@@ -21,7 +21,7 @@ from node.answers.access import WhoAmI
 from node.answers.nodes import Alive, Authorities
 from node.client import store, trust
 from node.client.errors import CommandError, Exit
-from node.client.rest import authorization, not_a_node, request
+from node.client.rest import TIMEOUT_S, authorization, connection_to, not_a_node, request, silence
 from node.client.store import clean_token
 from node.client.urls import is_loopback, node_url
 from node.command.credential_store import TOKEN_VARIABLE
@@ -86,6 +86,12 @@ def login(
             answer = request(url, "GET", "/livez", unknown=True)
             if answer.body != Alive(status="alive"):
                 raise not_a_node(url, answer)
+        # git would trust only this CA, whereas the requests above also trust the system's.
+        if file and ca and not any(_is_issued_by(ca, url) for url in urls):
+            named = trust.named_file()
+            if file != named:
+                output.progress(f"the cluster does not use the CA in {file}, so it is not kept")
+            ca = trust.read_ca(named) if named else ""
         anonymous = request(urls[0], "GET", "/whoami", unknown=True).body_as(WhoAmI)
         token = "" if anonymous.get("access") == "open" else _read_token(urls[0])
         for url in urls:
@@ -114,6 +120,22 @@ def _check_token(url: str, token: str) -> WhoAmI:
     if answer.status == 401:
         raise CommandError(f"{url} rejected the token: {answer.reason}")
     return answer.require(f"cannot sign in to {url}", WhoAmI)
+
+
+def _is_issued_by(ca: str, url: str) -> bool:
+    """Whether this CA alone verifies the node's certificate. Raises ``NodeSilent``."""
+    if not url.startswith("https:"):
+        return False
+    context = ssl.create_default_context(cadata=ca)
+    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
+    try:
+        with closing(connection_to(url, TIMEOUT_S, verify=context)) as connection:
+            connection.connect()
+    except ssl.SSLCertVerificationError:
+        return False
+    except OSError as error:
+        raise silence(url, error, sent=False) from error
+    return True
 
 
 def _ca_file(

@@ -20,7 +20,7 @@ import msgspec
 from broker.connection import split
 from node.client.errors import CommandError, Exit
 from node.client.wording import some
-from node.command.deploy import join, machines
+from node.command.deploy import join, machines, other_ca
 from node.command.local import authority, shared_keys
 from node.command.local.home import ClusterNode
 from node.command.output import Output
@@ -29,6 +29,7 @@ from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.common.text.files import read_text, read_toml
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
+from node.crypto.certificates import OTHER_CA
 from node.crypto.keys import write_private
 from node.storage.files import fsync, write_private_text
 from node.storage.lock import LOCK_NAME
@@ -44,6 +45,7 @@ _WRITTEN = {
         "node.toml",
         machines.UNIT_FILE,
         BROKER_CA,
+        OTHER_CA,
         "broker-user.json",
         "hook.key.next",
         *shared_keys.FILES,
@@ -183,7 +185,9 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
         return redeem(folder, plan, output)
     member = Member(id=plan.node_id, url=plan.url, public_keys=(write_private(folder / "key.pem"),))
     if plan.shared:
-        join.write_keys(folder, plan.shared, output)
+        join.write_keys(folder, plan.shared)
+        if other_ca.had_other_ca(folder):  # it may have been installed after the backup
+            other_ca.expect_other_ca(folder)
     shared_keys.complete([folder])
     if not (folder / authority.CA_KEY).exists():
         authority.create(folder)

@@ -22,7 +22,9 @@ from node.command.setup.plan import checked_url
 from node.common.text.hosts import canonical_host
 from node.config import Config
 from node.crypto import tls
+from node.crypto.acceptance import refusal_by_all
 from node.crypto.authority import names_in, read_certificates
+from node.crypto.certificates import OTHER_CA
 from node.crypto.key_files import locked
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.storage.files import fsync, write_private_text
@@ -146,6 +148,7 @@ def install_certificate(
             write_private_text(home.folder / name, content)
         if moves:
             set_values(home.config, paths)
+        (home.folder / OTHER_CA).unlink(missing_ok=True)
         fsync(home.folder)
     if moves:
         restart(home, output)
@@ -157,11 +160,13 @@ def install_certificate(
 
 
 def _checked(source: Path, own_host: str) -> datetime:
-    """Returns when the certificate ends. Raises ``CommandError`` if the node could not use it."""
+    """Returns when the certificate ends. Raises ``CommandError`` if the node could not use it, or
+    no client would accept it."""
     try:
-        validity = ServerCertificate(source / CHAIN, source / PRIVATE_KEY).validity
+        certificate = ServerCertificate(source / CHAIN, source / PRIVATE_KEY)
     except CertificateRefused as error:
         raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
+    validity = certificate.validity
     found = validity.finding(datetime.now(UTC))
     if found and found.refused:
         raise CommandError(f"nothing was changed: {found.detail}", Exit.USAGE)
@@ -169,6 +174,11 @@ def _checked(source: Path, own_host: str) -> datetime:
         raise CommandError(
             f"nothing was changed: {source / CHAIN} does not cover {own_host}, the node's own name",
             Exit.USAGE,
+        )
+    refusal = refusal_by_all(certificate, own_host)
+    if refusal:
+        raise CommandError(
+            f"nothing was changed: no client would accept {source / CHAIN}: {refusal}", Exit.USAGE
         )
     return validity.ends_at
 
@@ -191,7 +201,8 @@ def _warn_unless_trusted(url: str, output: Output) -> None:
     except NodeSilent as error:
         if error.tls_failed:
             advice = (
-                "on each machine, put the CA into /usr/local/share/ca-certificates/, and run: "
+                f"check that {CHAIN} has the intermediate certificates; if the CA is private, put "
+                "it into /usr/local/share/ca-certificates/ on each machine, and run: "
                 "update-ca-certificates"
             )
             output.warning(f"this machine's commands do not trust the new certificate; {advice}")
