@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -100,6 +100,9 @@ test-uploads: setup ## uploads of large files while nodes die and lose disks; AR
 test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs with a SeaweedFS bucket (micromamba)
 	$(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed
 
+test-site-loss: setup .venv/seaweedfs/bin/weed ## lose all hosts, and restore them from a SeaweedFS bucket (Docker, micromamba)
+	$(PY) -m tests.longruns.site_loss --weed $(CURDIR)/.venv/seaweedfs/bin/weed
+
 test-proxies: setup backend all-clients .venv/proxies/bin/traefik ## stock git through nginx, HAProxy and Traefik while nodes restart (micromamba)
 	$(PY) -m tests.longruns.proxies nginx $(CURDIR)/.venv/proxies/sbin/nginx haproxy $(CURDIR)/.venv/proxies/bin/traefik $(ARGS)
 
@@ -113,10 +116,10 @@ test-chart: setup .venv/kubernetes/chart ## the Helm chart, on real nodes and on
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart
 	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.chart_updates .venv/kubernetes/chart
 
-test-pods: setup clients .venv/kubernetes/bin/kubelet ## kubernetes.md on real pods while clients push (root, Docker, micromamba); ARGS=--help
+test-pods: setup clients .venv/kubernetes/bin/kubelet .venv/seaweedfs/bin/weed ## kubernetes.md on real pods while clients push (root, Docker, micromamba); ARGS=--help
 	@. tools/lib.sh; [ -x /usr/lib/cni/ptp ] && command -v containerd >/dev/null && command -v conntrack >/dev/null || \
 		apt_install containerd runc containernetworking-plugins busybox-static iptables conntrack iproute2 openssl
-	PATH="$(CURDIR)/.venv/kubernetes/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.pods $(ARGS)
+	PATH="$(CURDIR)/.venv/kubernetes/bin:$(CURDIR)/.venv/seaweedfs/bin:$$PATH" $(PY) -m tests.longruns.kubernetes.pods $(ARGS)
 
 bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)

@@ -38,6 +38,7 @@ from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
+from api.rest.operations.backups import BackupRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
 from api.rest.operations.health import HealthRoutes
@@ -156,6 +157,7 @@ def create_app(
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service).router,
+        BackupRoutes(service, config).router,
         BucketRoutes(service).router,
         RestorationRoutes(service, config).router,
         LinkRoutes(service).router,

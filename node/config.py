@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from functools import cached_property
 from ipaddress import ip_network
 from pathlib import Path
-from typing import Annotated, Literal, Self
+from typing import Annotated, ClassVar, Literal, Self
 from urllib.parse import urlsplit
 
 from pydantic import (
@@ -256,6 +256,8 @@ class Config(BaseSettings):
         env_nested_delimiter="__",
         hide_input_in_errors=True,  # amqp_url holds a password
     )
+
+    needs_secrets: ClassVar[bool] = True
 
     node_id: str = Field(description="Id of this node. It must be one of the members.")
     cluster: str = Field(
@@ -894,7 +896,7 @@ class Config(BaseSettings):
         paths = {
             name: folder / path for name in PATHS if (path := getattr(config, name)) is not None
         }
-        return Config(**{**config.model_dump(), **paths})
+        return cls(**{**config.model_dump(), **paths})
 
     @field_validator("public_url", "lfs_endpoint", "bundle_url")
     @classmethod
@@ -997,7 +999,7 @@ class Config(BaseSettings):
         if min(len(names), len(urls)) < len(self.issuers):
             raise ValueError("two issuers share a name or a URL")
         quorum(len(ids), self.quorum)
-        if self.transport == "amqp" and not self.amqp_url:
+        if self.transport == "amqp" and not self.amqp_url and self.needs_secrets:
             raise ValueError("transport is amqp, but amqp_url is not set")
         if (self.tls_certificate is None) != (self.tls_key is None):
             raise ValueError(
@@ -1027,9 +1029,8 @@ class Config(BaseSettings):
                 "tls_certificate, https:// and amqps://, "
                 "or set plaintext = true if the network is private"
             )
-        if self.lfs_store and not (
-            self.lfs_credentials_file or (self.lfs_access_key and self.lfs_secret_key)
-        ):
+        has_keys = self.lfs_credentials_file or (self.lfs_access_key and self.lfs_secret_key)
+        if self.lfs_store and not has_keys and self.needs_secrets:
             raise ValueError(
                 "lfs_store needs lfs_access_key and lfs_secret_key, or lfs_credentials_file"
             )
@@ -1140,6 +1141,13 @@ class Config(BaseSettings):
             outage_s=self.outage_wait_s,
             recall_s=recall_s,
         )
+
+
+class StoredConfig(Config):
+    """A node's settings as a command reads them.
+    Secrets may be missing, because they can be in the environment of the node alone."""
+
+    needs_secrets = False
 
 
 def is_protected(url: str) -> bool:

@@ -12,6 +12,7 @@ from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
+from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
@@ -75,6 +76,7 @@ class Service:
     departures: Departures
     access_log: AccessLogReader
     hooks: HookService
+    backups: BackupSchedules
     sign_ins: SignIns
     overview: NodeOverview
     nodes: NodeService

@@ -57,6 +57,7 @@ from node.peers.router import Router
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.placement.moves.read_replicas import ReadReplicas
 from node.placement.moves.rebalancer import Rebalancer
+from node.ports.backups import BackupRunner
 from node.ports.hooks import HookEdges
 from node.ports.identity import ShowVoucher
 from node.ports.journal import Journal
@@ -92,6 +93,8 @@ from node.service.admin.lists import ListWriter
 from node.service.admin.part_removal import PartRemoval
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
+from node.service.backups.scheduler import BackupScheduler
+from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
@@ -179,6 +182,7 @@ class Adapters:
     identity: ClusterIdentity | None = None
     show_voucher: ShowVoucher | None = None
     sockets: Sockets | None = None
+    backups: BackupRunner | None = None
 
 
 class Runtime:
@@ -348,6 +352,10 @@ class Runtime:
         spawn(supervisor("the outposts", self.admin.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
+        if runner := self.adapters.backups:
+            schedules = self.admin.backups
+            scheduler = BackupScheduler(self.env, self.cluster, self.readiness, schedules, runner)
+            spawn(supervisor("the scheduled backups", scheduler.run))
         if certificate := self.adapters.certificate:
             renew = partial(keep_renewed, certificate, self.env.clock)
             spawn(supervisor("the renewal of the certificate", renew))
@@ -409,6 +417,7 @@ class Runtime:
         yield from readings.of_moves(self.activity.transfers, self.cluster.catalog)
         yield from readings.of_outposts(self.cluster.outposts, self.env.clock.wall_ms())
         yield from readings.of_hooks(self.hooks)
+        yield from readings.of_backups(self.admin.backups.reports())
 
     async def _watch_journal(self) -> None:
         journal = self.storage.journal
@@ -786,6 +795,8 @@ class Administration:
             config.me, env.clock, cluster.peers, storage.journal.levels, access, writer
         )
 
+        self.backups = BackupSchedules(env, levels, cluster, writer)
+
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
         self.shared_keys = SharedKeyService(config, cluster.nodes, env.signer, self.node_list)
         self.probe = probe or (
@@ -944,6 +955,7 @@ def _client_service(
         ),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
+        backups=admin.backups,
         overview=NodeOverview(
             env=env,
             journal=journal,

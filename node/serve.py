@@ -88,6 +88,7 @@ from node.telemetry.port import MetricsPort
 from node.telemetry.readings import each, of_limiter
 from node.telemetry.scrapes import Scrapes, Source
 from node.telemetry.text import Reading
+from node.workers.backups import BackupProcesses
 from node.workers.pool import Workers
 
 log = structlog.get_logger()
@@ -238,6 +239,7 @@ async def _live(
         nodes=nodes,
         identity=identity,
         sockets=SystemSockets(),
+        backups=BackupProcesses(config.private_key.parent, config.data_dir),
         show_voucher=network.http_peers.show_voucher,
         probe=partial(_probe, config, keys.signer, epochs),
     )

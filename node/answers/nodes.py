@@ -3,6 +3,7 @@
 from typing import Annotated, Literal, NotRequired, TypedDict
 
 from node import __version__
+from node.answers.backups import ScheduledBackup
 from node.answers.common import EXAMPLES, TIME, Code, Default, Time, example
 
 
@@ -93,6 +94,7 @@ class Pulse(TypedDict, total=False):
         "encrypted": True,
         "pre_receive": "",
         "backup_age_s": 31_400,
+        "backups": [EXAMPLES["ScheduledBackup"]],
         "rescued": 0,
         "version": __version__,
         "level": 2,
@@ -167,8 +169,9 @@ class Health(Pulse, total=False):
     backup_age_s: Annotated[
         int | None,
         Default(None),
-        "Seconds since this machine's last good nightly backup. Null if it has no schedule.",
+        "Seconds since the last completed backup. Null unless each schedule has completed one.",
     ]
+    backups: Annotated[list[ScheduledBackup], Default([]), "The cluster's backup schedules."]
     rescued: Annotated[
         int, Default(0), "Repositories in .rescued that may have the only copy of a push."
     ]

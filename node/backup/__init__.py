@@ -9,7 +9,7 @@ They block, print nothing, and raise ``CommandError`` and ``NodeSilent``. Progre
 caller's ``Reporter``. Setup, mirrors and recoveries also use ``Folder``, ``Source`` and ``Run``.
 """
 
-from node.backup.backup import Run, make_backup
+from node.backup.backup import Run, check_destination, make_backup
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
 from node.backup.folder import (
     OWN_NAMES,
@@ -50,6 +50,7 @@ __all__ = [
     "Source",
     "Summary",
     "Verified",
+    "check_destination",
     "file_of",
     "is_encrypted",
     "is_url",

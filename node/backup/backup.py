@@ -117,6 +117,13 @@ def make_backup(
     )
 
 
+def check_destination(url: str, where: Destination, reporter: Reporter) -> None:
+    """Raises ``CommandError`` unless this cluster may add backups there."""
+    with closing(Source(url)) as source, writing(where) as folder:
+        _latest(source, folder, reporter)
+        folder.check_writable(source.level())
+
+
 def _add(
     source: Source, folder: Folder, reporter: Reporter, keys: Welcome | None
 ) -> tuple[int, Backup, "Run"]:

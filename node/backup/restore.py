@@ -22,6 +22,7 @@ from node.backup.owners import Owners
 from node.backup.rebuild import Rebuild, is_system
 from node.backup.report import Order, Report
 from node.backup.rights import Rights
+from node.backup.schedule import restore_schedule
 from node.backup.source import Source
 from node.catalog.restoration import Restoration
 from node.client import copies as listing
@@ -136,6 +137,9 @@ class Run:
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
+            state = self.report.restoration
+            if state and state["awaits_takeover"] and state["cluster_id"] == backup.cluster_id:
+                self.report.left_out += restore_schedule(self._source.url, self._folder, backup)
             self._compare_accounts(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)

@@ -208,7 +208,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             prune="backup.prune:prune",
             new_secret="backup.secret:create",
         ),
-        "schedule-backup": "setup.schedule:schedule_backup",
+        "schedule-backup": "schedule.schedule:schedule_backup",
         "restore": "backup.restore:restore",
         "take-over": "cluster.takeover:take_over",
         "repair": "integrity.repair:repair",

@@ -64,6 +64,7 @@ class Feature(Enum):
     UNFINISHED_RUNS = 6, "recording an unfinished restore or import in the repository's settings"
     TAKEOVERS = 6, "holding a restored cluster back until it takes over"
     BACKUP_STORES = 6, "backups in a bucket, and encrypted backups"
+    BACKUP_SCHEDULES = 6, "backup schedules that the cluster stores and runs"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -1,5 +1,5 @@
-"""Reads the kernel's statistics for the node's disk and the whole machine, and the age of the
-nightly backup. It may block, so it runs in a thread.
+"""Reads the kernel's statistics for the node's disk and the whole machine.
+It may block, so it runs in a thread.
 
 Unavailable figures are omitted: the data directory may be gone, and a container may hide the
 machine's disks.
@@ -12,15 +12,14 @@ from pathlib import Path
 
 import psutil
 
-from node.common.platform.operator_files import backup_age_s
 from node.telemetry.text import Reading
 
 JOURNAL_FILES = ".journal/journal.sqlite*"
 
 
-def hardware(data_dir: Path, node_folder: Path) -> list[Reading]:
+def hardware(data_dir: Path) -> list[Reading]:
     readings: list[Reading] = []
-    for part in (_room(data_dir), _disks(), _network(), _backup(node_folder)):
+    for part in (_room(data_dir), _disks(), _network()):
         with suppress(OSError, NotImplementedError):
             readings += part
     return readings
@@ -34,12 +33,6 @@ def _room(data_dir: Path) -> Iterator[Reading]:
     sizes = [file.stat().st_size for file in data_dir.glob(JOURNAL_FILES)]
     if sizes:
         yield Reading("journal_bytes", sum(sizes))
-
-
-def _backup(node_folder: Path) -> Iterator[Reading]:
-    age_s = backup_age_s(node_folder)
-    if age_s is not None:
-        yield Reading("backup_age_seconds", age_s)
 
 
 def _disks() -> Iterator[Reading]:

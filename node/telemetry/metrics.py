@@ -126,9 +126,25 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
             "1 for the cause for which this node is degraded.",
             cause=tuple(cause.value for cause in Cause),
         ),
-        gauge(
-            "backup_age_seconds",
-            "Age of this machine's last good nightly backup. Absent if it has no schedule.",
+        optional(
+            gauge(
+                "backup_age_seconds",
+                "Age of the cluster's last completed backup; of several schedules, the greatest. "
+                "+Inf until there is one, and absent without a schedule.",
+            )
+        ),
+        optional(
+            gauge(
+                "backup_overdue",
+                "1 if a scheduled backup is overdue. Absent without a schedule.",
+            )
+        ),
+        optional(
+            gauge(
+                "backup_unverified",
+                "1 if a scheduled verification has failed or is overdue. "
+                "Otherwise absent until one has passed.",
+            )
         ),
         gauge("peer_up", "1 if the peer answers heartbeats.", peer=PEERS),
         counter(

@@ -6,9 +6,11 @@ adapters.
 """
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from math import inf
 from typing import TypeVar
 
+from node.answers.backups import ScheduledBackup
 from node.common import logs
 from node.common.counts import Histogram, Load
 from node.config import Config
@@ -26,6 +28,7 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.backups.report import oldest_age_s
 from node.service.cluster.readiness import NodeReadiness, SshState
 from node.service.cluster.status import DataStatus
 from node.telemetry.text import Reading
@@ -147,6 +150,21 @@ def of_hooks(hooks: Sender) -> Iterator[Reading]:
     yield from each("hook_events_total", hooks.delivery.results)
     if (oldest_s := hooks.oldest_s()) is not None:
         yield Reading("hook_oldest_seconds", oldest_s)
+
+
+def of_backups(reports: Sequence[ScheduledBackup]) -> Iterator[Reading]:
+    """A schedule that waits for a takeover is neither good nor overdue."""
+    active = [each for each in reports if each["backup"]["state"] != "held"]
+    if not active:
+        return
+    age_s = oldest_age_s(active)
+    yield Reading("backup_age_seconds", inf if age_s is None else age_s)
+    yield Reading("backup_overdue", any(each["backup"]["state"] == "overdue" for each in active))
+    states = {each["verification"]["state"] for each in active} - {"off"}
+    if states & {"failed", "overdue"}:
+        yield Reading("backup_unverified", 1)
+    elif states and "pending" not in states:
+        yield Reading("backup_unverified", 0)
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:

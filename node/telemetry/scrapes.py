@@ -63,9 +63,9 @@ class Scrapes:
         self._threads.shutdown(wait=False, cancel_futures=True)
 
     async def _sample_hardware(self) -> None:
-        folders = self._config.data_dir, self._config.private_key.parent
+        data_dir = self._config.data_dir
         if self._sampling is None:
-            self._sampling = self._loop.run_in_executor(self._threads, hardware, *folders)
+            self._sampling = self._loop.run_in_executor(self._threads, hardware, data_dir)
         sampling = self._sampling
         await asyncio.wait((sampling,), timeout=DISK_WAIT_S)
         if sampling.done():

@@ -147,7 +147,7 @@ def after_make_install(engine: Engine, image: str, sources: bytes) -> Iterator[s
 
 
 @contextmanager
-def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host]]:
+def booted(prefix: str, image: str, names: list[str], *options: str) -> Iterator[dict[str, Host]]:
     """Boots hosts on a network of their own.
     Their names are in ``/etc/hosts``, because Docker's DNS forgets a stopped host."""
     with ExitStack() as stack:
@@ -167,7 +167,8 @@ def booted(prefix: str, image: str, names: list[str]) -> Iterator[dict[str, Host
                 "--hostname",
                 name,
             )
-            host = hosts[name] = Host(name, f"{prefix}-{name}", (*place, *known, *_OPTIONS, image))
+            recipe = (*place, *known, *_OPTIONS, *options, image)
+            host = hosts[name] = Host(name, f"{prefix}-{name}", recipe)
             host.create()
             stack.callback(docker, "rm", "--force", "--volumes", host.container)
             host.boot()

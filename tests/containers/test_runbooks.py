@@ -116,7 +116,7 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
     add = f"gitquorum hook add ci {RECEIVER}/events --repos {REPOSITORY} --format github --json"
     secret = hosts["git1"].run(add).json()["secret"]
     host_keys = hosts["git2"].run("gitquorum ssh known-hosts").out
-    operator.section("backup", "Make a backup")
+    operator.section("backup", "Schedule backups to a folder")
     hosts["git1"].copy_to(hosts[LAPTOP], "backup")
 
     for name in SERVERS:

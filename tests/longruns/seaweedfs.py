@@ -29,7 +29,10 @@ SECRET = "only-for-this-test"
 
 
 @contextmanager
-def seaweedfs(weed: str, folder: Path, ports: dict[str, int], secret: str) -> Iterator[None]:
+def seaweedfs(
+    weed: str, folder: Path, ports: dict[str, int], secret: str, address: str = "127.0.0.1"
+) -> Iterator[None]:
+    """The S3 port listens at ``address``."""
     identity = {
         "name": KEY,
         "credentials": [{"accessKey": KEY, "secretKey": secret}],
@@ -50,6 +53,7 @@ def seaweedfs(weed: str, folder: Path, ports: dict[str, int], secret: str) -> It
             "-volume.max=20",
             "-s3",
             "-s3.config=s3.json",
+            f"-s3.ip.bind={address}",
             "-s3.port.iceberg=0",
         ),
         *(f"-{part}.localSocket={folder}/{part}.sock" for part in ("filer", "s3")),
@@ -62,7 +66,7 @@ def seaweedfs(weed: str, folder: Path, ports: dict[str, int], secret: str) -> It
     ):
         try:
             wait(
-                lambda: connects("127.0.0.1", ports["s3.port"]) or server.poll() is not None,
+                lambda: connects(address, ports["s3.port"]) or server.poll() is not None,
                 120,
                 "SeaweedFS serves",
                 0.5,
@@ -73,18 +77,26 @@ def seaweedfs(weed: str, folder: Path, ports: dict[str, int], secret: str) -> It
             server.kill()
 
 
-def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
+def new_ports() -> dict[str, int]:
     names = [
         f"{part}.port{kind}"
         for part in ("master", "volume", "filer", "s3")
         for kind in ("", ".grpc")
     ]
-    ports = dict(zip(names, free_ports(len(names)), strict=True))
-    url = f"http://127.0.0.1:{ports['s3.port']}"
-    server.enter_context(seaweedfs(weed, folder, ports, SECRET))
-    s3 = Session().create_client(
+    return dict(zip(names, free_ports(len(names)), strict=True))
+
+
+def client_of(url: str):
+    return Session().create_client(
         "s3", "us-east-1", endpoint_url=url, aws_access_key_id=KEY, aws_secret_access_key=SECRET
     )
+
+
+def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
+    ports = new_ports()
+    url = f"http://127.0.0.1:{ports['s3.port']}"
+    server.enter_context(seaweedfs(weed, folder, ports, SECRET))
+    s3 = client_of(url)
     s3.create_bucket(Bucket="files")
     given = {"STORE": "s3://files/team", "ENDPOINT": url, "ACCESS_KEY": KEY, "SECRET_KEY": SECRET}
     settings = {f"GITQUORUM_LFS_{name}": value for name, value in given.items()}

@@ -64,6 +64,9 @@ class Scraped:
                 if start <= time < end:
                     series.values[index] = _at(value, time)
 
+    def omit(self, name: str) -> None:
+        self._series = [each for each in self._series if each.name != name]
+
     def add(self, name: str, number: int, start: int, end: int = 0, **labels: str) -> None:
         """Adds ``number`` events to a counter, spread evenly over the interval."""
         for series in self._find(name, labels):
@@ -156,6 +159,8 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "outpost_unsent_seconds": 0,
         "outpost_conflicts": 0,
         "backup_age_seconds": 3600,
+        "backup_overdue": 0,
+        "backup_unverified": 0,
     }
     yield from ((name, {}, value) for name, value in gauges.items())
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))

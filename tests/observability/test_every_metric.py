@@ -36,7 +36,9 @@ gate_waiting repository_bytes""",
     "tests/cluster/operations/test_metrics.py": "dropped_total",
     "tests/unit/service/test_degradation.py": "degraded",
     "tests/unit/membership/test_upgrade.py": "level",
-    "tests/cluster/operations/test_setup.py": "backup_age_seconds",
+    "tests/unit/service/test_backup_schedules.py": (
+        "backup_age_seconds backup_overdue backup_unverified"
+    ),
     "tests/cluster/clients/test_lfs.py": "lfs_missing",
     "tests/unit/replica/test_delegations.py": "requests_delegated_total",
     "tests/unit/replica/test_snapshots.py": "history_whole",

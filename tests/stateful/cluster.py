@@ -130,6 +130,10 @@ class Cluster(Deployment):
         See ``interleaving.py``."""
         return interleaved(self._simulation.loop, calls, rng)
 
+    def running_scheduled_backups(self):
+        """In this context, the scheduled backups that the nodes begin make progress."""
+        return patch.object(self._simulation, "runs_backups", True)
+
     def check_logs(self):
         if errors := self._simulation.errors + self._simulation.loop.problems:
             raise Violation(f"a node had an internal error: {errors[0]}")

@@ -18,6 +18,8 @@ from unittest.mock import patch
 
 from api.github.request import rest_workers
 from node import serve
+from node.command.local.home import Home
+from node.command.schedule.job import perform
 from node.ports.errors import StorageError
 from node.storage import threads
 from node.storage.access_stamp import AccessStampFile
@@ -29,6 +31,7 @@ from node.storage.journal.journal import SqliteJournal
 from node.storage.list_index import SqliteIndexFolder
 from node.storage.uses import SqliteUses
 from node.workers import git, pool, worker
+from node.workers.backups import BackupProcesses
 from tests.longruns.accidents.machine import Machine, serving
 from tests.longruns.accidents.simulation import SerialLoop, Simulation
 from tests.support.fakes.fakes import LoopClock
@@ -47,6 +50,10 @@ class DiskSimulation(Simulation):
         super().__init__(home, DiskMachine, _GitLoop())
         self.clocks = {}
         """The clock of each machine. A wrong clock stays wrong when its node restarts."""
+        self.backup_jobs = []
+        """The scheduled backups that nodes have begun, each with its node's folder and result."""
+        self.runs_backups = False
+        """Whether those jobs run whenever the test sleeps. Otherwise they are merely slow."""
 
     @contextmanager
     def running(self):
@@ -80,6 +87,17 @@ class DiskSimulation(Simulation):
             _real_sleep(0.0002)
         else:
             super()._sleep(seconds)
+            self._run_backup_jobs()
+
+    def _run_backup_jobs(self):
+        while self.runs_backups and self.backup_jobs:
+            job, folder, result = self.backup_jobs.pop(0)
+            if result.cancelled():
+                continue
+            with patch.object(self, "runs_backups", False):
+                outcome = perform(job, Home(folder))
+            if not result.cancelled():
+                result.set_result(outcome)
 
 
 class DiskMachine(Machine):
@@ -94,6 +112,7 @@ class DiskMachine(Machine):
         self.stamp = AccessStampFile(config.data_dir)
         self.uses = SqliteUses(config.data_dir)
         self.index_folder = SqliteIndexFolder(config.data_dir)
+        self.backups = _QueuedBackups(self._simulation.backup_jobs, config)
         self.workers = rest_workers(self.store.git_environment)
 
     async def crash(self):
@@ -105,6 +124,19 @@ class DiskMachine(Machine):
             replica._applier._gave_up = True
         with suppress(StorageError):
             await stopping.stop()
+
+
+class _QueuedBackups(BackupProcesses):
+    """Leaves each job to the simulation instead of a child process."""
+
+    def __init__(self, jobs, config):
+        super().__init__(config.private_key.parent, config.data_dir)
+        self._jobs = jobs
+
+    async def _run(self, job):
+        result = asyncio.get_running_loop().create_future()
+        self._jobs.append((job, self._node_folder, result))
+        return await result
 
 
 class _GitLoop(SerialLoop):

@@ -99,6 +99,16 @@ class Trashed:
 
 
 @dataclass
+class Schedule:
+    """A daily backup to a folder of the first node."""
+
+    folder: str
+    keep: int
+    completed_by: float | None = None
+    """No backup has been completed later than this."""
+
+
+@dataclass
 class Model:
     """The content of a cluster."""
 
@@ -112,6 +122,7 @@ class Model:
     unfinished: dict[str, Repository] = field(default_factory=dict)
     """The repositories that an interrupted restore has created, with the content that they must end
     up with."""
+    schedule: Schedule | None = None
 
     @property
     def writes(self):

@@ -46,9 +46,9 @@ EXCEPTIONS = {
         "node/command/local/authority.py node/command/setup/names.py"
     ),
     "the age of this machine's backup, which only raises a warning": (
-        "node/common/platform/operator_files.py node/command/backup/machine.py "
-        "node/command/setup/schedule.py"
+        "node/command/backup/machine.py node/command/schedule/timer.py"
     ),
+    "this machine's time zone": "node/command/schedule/options.py",
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }
 

@@ -24,6 +24,7 @@ from node.common.platform.machine import Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
 from node.protocol.model.reasons import Reason, code_of
+from node.service.backups.report import oldest_age_s
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
 
@@ -86,6 +87,7 @@ class HealthRoutes:
             )
             for peer in state.peers
         ]
+        backups = self._service.backups.reports()
         shown = Health(
             **pulse,
             node_id=state.node,
@@ -115,7 +117,8 @@ class HealthRoutes:
             maintenance=state.maintenance,
             encrypted=sample.encrypted,
             pre_receive=sample.pre_receive,
-            backup_age_s=sample.backup_age_s,
+            backup_age_s=oldest_age_s(backups),
+            backups=backups,
             rescued=sample.rescued,
             version=VERSION,
             level=state.levels.active,

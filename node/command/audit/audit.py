@@ -42,7 +42,7 @@ from node.command.options import OwnedHome
 from node.command.output import Output
 from node.common.platform.encryption import encrypted
 from node.common.text.access_records import words
-from node.config import Config
+from node.config import Config, StoredConfig
 from node.maintenance.housekeeping.gc_roots import root_of
 from node.ports.errors import StorageError
 from node.protocol.model.change import Change, ChangeKind, Request
@@ -133,7 +133,7 @@ def audit(
     writer = _writer(as_csv=as_csv, as_json=output.as_json)
     earlier = [each.split(",") for each in members or ()]
     place = _audited_node(home, node)
-    config = Config.from_file(place.config)
+    config = StoredConfig.from_file(place.config)
     try:
         with copied(config.data_dir) as db, records_of(config.data_dir) as read:
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}

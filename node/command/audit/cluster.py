@@ -4,7 +4,10 @@ It reports node and setting changes, and names the repositories that this node l
 import sqlite3
 from collections.abc import Iterator, Mapping
 
+import msgspec
+
 from node.access.log import Selection
+from node.catalog import backup_schedules
 from node.catalog.nodes import NODES_KEY, decode_nodes
 from node.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
 from node.protocol.model.change import Change, RefUpdate
@@ -44,6 +47,9 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
     # Skip the intermediate steps of enabling lists.
     if blob is None or (key.startswith("lists/") and key != ENABLED):
         return {}
+    if key.startswith(backup_schedules.PREFIX):  # the runs are no changes of a setting
+        plan = backup_schedules.decode(blob).plan
+        return {f"cluster {key}": msgspec.json.encode(plan).decode()}
     if key != NODES_KEY:
         return {f"cluster {key}": blob.decode(errors="replace")}
     listed = decode_nodes(blob)

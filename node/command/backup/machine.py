@@ -11,7 +11,7 @@ from node.client.errors import CommandError, Exit
 from node.command.local.home import Home
 from node.command.machine_node import MachineNode, as_owner_of
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
-from node.config import Config, Member
+from node.config import Member, StoredConfig
 from node.crypto.invitations import Welcome
 from node.crypto.keys import KeyRefused
 from node.membership.welcome import welcome
@@ -23,7 +23,7 @@ def shared_by(config_file: Path) -> Welcome:
     """Returns what a node would pass to a new one. That includes no node's own key.
     Raises ``CommandError``."""
     try:
-        config = Config.from_file(config_file)
+        config = StoredConfig.from_file(config_file)
         members = config.members
         listed = load_nodes(config.data_dir, config.private_key)
         if listed:

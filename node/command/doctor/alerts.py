@@ -9,7 +9,7 @@ from node.command.observability import programs
 from node.command.observability.files import NOBODY
 from node.command.observability.receiver import names_a_receiver
 from node.common.text.files import read_text
-from node.config import Config
+from node.config import StoredConfig
 
 
 def alerts_delivered(home: Home) -> list[Check]:
@@ -19,7 +19,7 @@ def alerts_delivered(home: Home) -> list[Check]:
     if home.exists or path.exists():
         return [alert_receiver(path, "--observability")]
     with suppress(ValueError, OSError):  # another check reports this
-        if not Config.from_file(home.config).metrics_port:
+        if not StoredConfig.from_file(home.config).metrics_port:
             return [
                 Check(
                     "alerts",

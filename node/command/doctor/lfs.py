@@ -13,7 +13,7 @@ from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, Home
 from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
-from node.config import Config
+from node.config import StoredConfig
 
 SEARCH_S = 3.0
 """The time limit for the whole search for missing files. Nodes cache results for the next run."""
@@ -126,7 +126,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # the configuration check reports these errors
-            urls.add(Config.from_file(node.config).public_url)
+            urls.add(StoredConfig.from_file(node.config).public_url)
     fix = "raise the proxy's limit: docs/run/deploy.md, Behind a proxy"
     return [
         Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix)

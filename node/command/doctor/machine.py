@@ -1,5 +1,5 @@
-"""Checks of this machine: what a node requires, the broker program, the clock, the node's systemd
-unit and nightly backups."""
+"""Checks of this machine: what a node requires, the broker program, the clock and the node's
+systemd unit."""
 
 import os
 import re
@@ -11,14 +11,12 @@ from functools import partial
 from pathlib import Path
 
 from node.command.deploy import machines
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.check import Check
 from node.command.local import docker
 from node.command.local.rabbitmq import server_script
 from node.command.machine_node import as_owner_of, system_path
-from node.command.setup.service import BACKUP
 from node.common.platform.installation import NODE_FOLDER
-from node.common.platform.operator_files import BACKUP_AGE_S_MAX
-from node.config import PATHS, Config
+from node.config import PATHS, StoredConfig
 from node.ports.packing import GIT_VERSION_MIN
 from node.storage.environment import Requirement, requirements
 from node.storage.git.process import version_of
@@ -150,7 +148,7 @@ def files_readable(folder: Path) -> list[Check]:
     """Finds the files that root can read, but the node cannot.
     A running node needs some of them only at its next start."""
     try:
-        config = Config.from_file(folder / "node.toml")
+        config = StoredConfig.from_file(folder / "node.toml")
         owner = folder.stat()
     except (ValueError, OSError):
         return []  # another check reports this
@@ -214,38 +212,3 @@ def _others_can_change(path: Path) -> bool:
     return status.st_uid != 0 or bool(
         status.st_mode & writers and not status.st_mode & stat.S_ISVTX
     )
-
-
-def nightly_backups(statuses: Statuses) -> list[Check]:
-    """A cluster may be backed up from elsewhere, so the lack of a schedule is only a note."""
-    reports = {node: state["health"] or {} for node, state in statuses.items()}
-    found = []
-    for node, report in reports.items():
-        if (age_s := report.get("backup_age_s")) is None:
-            continue
-        if age_s <= BACKUP_AGE_S_MAX:
-            found.append(
-                Check("backup", "ok", f"{node.id} has a nightly backup, and it is not overdue")
-            )
-        else:
-            detail = f"{node.id} has made no good backup for {age_s // 3600:,} hours"
-            fix = (
-                "remove the cause that this shows, and run the backup: "
-                f"{node.installation.advice(f'journalctl -u {BACKUP}')}"
-            )
-            found.append(
-                Check("backup", "problem", detail, fix).at(node, f"systemctl start {BACKUP}")
-            )
-    if found or not all(
-        node.installation.kind == "systemd" and "backup_age_s" in each
-        for node, each in reports.items()
-    ):
-        return found
-    return [
-        Check(
-            "backup",
-            "note",
-            "no machine has a nightly backup",
-            "on one of them: gitquorum schedule-backup FOLDER",
-        )
-    ]

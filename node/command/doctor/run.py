@@ -22,6 +22,7 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
+    backups,
     certificates,
     clocks,
     disks,
@@ -253,7 +254,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += restoration.taken_over(statuses)
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)
-    found += machine.nightly_backups(statuses)
+    found += backups.scheduled_backups(statuses)
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)

@@ -8,7 +8,7 @@ from shlex import quote
 from node.command.cluster.upgrade import summarize
 from node.command.doctor.check import Check, Statuses, by_answer
 from node.command.local.home import Cluster, ClusterNode, Home
-from node.config import LONG_ACCESS_AGE_S, Config, plain
+from node.config import LONG_ACCESS_AGE_S, Config, StoredConfig, plain
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import KeyRefused, read_hook_key, read_private
 from node.crypto.tls import CertificateRefused, ServerCertificate
@@ -19,8 +19,10 @@ def configurations(home: Home, cluster: Cluster) -> list[Check]:
 
 
 def node_configuration(node: ClusterNode) -> Check:
+    # Elsewhere, commands have the same environment as the node.
+    settings = StoredConfig if node.installation.kind == "systemd" else Config
     try:
-        config = Config.from_file(node.config)
+        config = settings.from_file(node.config)
         read_private(config.private_key)
         certificate = ServerCertificate.of(config)
     except KeyRefused as error:
@@ -79,7 +81,7 @@ def copies_of_messages(cluster: Cluster) -> list[Check]:
     for node in cluster.nodes:
         # Another check reports this, or the file is on another machine.
         with suppress(ValueError, OSError):
-            config = Config.from_file(node.config)
+            config = StoredConfig.from_file(node.config)
             if not config.amqp_url or not config.inspect_length:
                 return []
             kept = (
@@ -100,7 +102,7 @@ def cached_rights(cluster: Cluster) -> list[Check]:
     checks = []
     for node in cluster.nodes:
         with suppress(ValueError, OSError):
-            age_s = Config.from_file(node.config).access_max_age_s
+            age_s = StoredConfig.from_file(node.config).access_max_age_s
             if age_s > LONG_ACCESS_AGE_S:
                 detail = (
                     f"while {node.id} is cut off, it honors revoked rights for up to {age_s:,.0f} s"

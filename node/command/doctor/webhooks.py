@@ -10,7 +10,7 @@ from node.client.wording import some
 from node.command.access.hooks import covered, listed
 from node.command.doctor.check import Check, Statuses, by_answer, grouped
 from node.common.text.files import decode
-from node.config import Config
+from node.config import StoredConfig
 from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
 from node.protocol.model.reasons import Reason, received
@@ -40,7 +40,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
     for node in statuses:
         # The file is on another machine, or the configuration check reports it.
         with suppress(ValueError, OSError):
-            config = Config.from_file(node.config)
+            config = StoredConfig.from_file(node.config)
             if config.hook_targets:
                 files[node] = read_hook_key(config.hook_key)
     causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}

@@ -20,7 +20,7 @@ from node.client.errors import CommandError
 from node.command.options import OwnedHome
 from node.command.output import Output
 from node.common.platform.installation import helm_release
-from node.config import Config
+from node.config import Config, StoredConfig
 from node.crypto import authority
 from node.crypto.authority import Authority, read_authorities, read_certificates
 from node.crypto.key_files import locked
@@ -56,7 +56,7 @@ def renew(home: OwnedHome, output: Output) -> None:
     """
     if not home.config.is_file():
         raise CommandError(f"{home.folder} has no node.toml: run this on a node's machine, as root")
-    config = Config.from_file(home.config)
+    config = StoredConfig.from_file(home.config)
     release = helm_release(urlsplit(config.urls[config.me]).hostname or "")
     if release:
         raise CommandError(f"a pod cannot renew its certificate: {helm_remedy(release)}")

@@ -77,13 +77,25 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is degraded: {{ $labels.cause }}"
           runbook: docs/run/monitoring.md#degraded
 
+      # Every node reports the cluster's backups. One that is cut off knows less, so the lowest value counts.
+      # A node of 0.6.0 reports only the age of its own nightly backup.
       - alert: BackupOverdue
-        expr: gitquorum_backup_age_seconds > 26 * 3600
+        expr: |
+          min by (cluster) (gitquorum_backup_overdue) == 1
+          or max by (cluster) (gitquorum_backup_age_seconds unless gitquorum_backup_overdue) > 26 * 3600
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: the last good backup on {{ $labels.node }} is more than a day old"
+          summary: "{{ $labels.cluster }}: a scheduled backup is overdue"
           runbook: docs/run/monitoring.md#backupoverdue
+
+      - alert: BackupUnverified
+        expr: min by (cluster) (gitquorum_backup_unverified) == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the verification of the backups has failed, or is overdue"
+          runbook: docs/run/monitoring.md#backupunverified
 
       - alert: NodeDown
         expr: up{job="gitquorum"} == 0

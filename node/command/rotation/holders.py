@@ -21,7 +21,7 @@ from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once, request
 from node.command.local.authority import CERTIFICATE, KEY
 from node.command.local.home import ClusterNode, Home, NoCluster
-from node.config import Config
+from node.config import Config, StoredConfig
 from node.crypto.key_exchange import PATH, Address, KeyAnswer, KeyRequest
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, encrypt, public_text, read_private
@@ -71,14 +71,19 @@ def survey(home: Home) -> Survey:
             "run this on a node's machine, or in the folder that init --compose or --helm made",
         )
     return Survey(
-        [_here(each.name, KeyFiles.of(Config.from_file(each / "node.toml"))) for each in folders],
+        [
+            _here(each.name, KeyFiles.of(StoredConfig.from_file(each / "node.toml")))
+            for each in folders
+        ],
         layout="compose",
     )
 
 
 def _of_nodes(home: Home) -> Survey:
     places = home.load().nodes
-    configs = {place: Config.from_file(place.config) for place in places if place.config.is_file()}
+    configs = {
+        place: StoredConfig.from_file(place.config) for place in places if place.config.is_file()
+    }
     members = _stored_members(places, configs)
     configs = {place: config for place, config in configs.items() if place.id in members}
     if not configs:

@@ -18,7 +18,8 @@ from node.command.setup.waiting import wait_until_ready
 DryRun = Annotated[bool, typer.Option("--dry-run", help="List the steps, but change nothing.")]
 
 
-def _machine(context: typer.Context) -> MachineNode:
+def machine_of(context: typer.Context) -> MachineNode:
+    """Returns the machine's node, and makes the command use its key."""
     service.check_root()
     home = MachineNode()
     if context.obj.home_is_named and not isinstance(context.obj.home, MachineNode):
@@ -31,13 +32,18 @@ def _machine(context: typer.Context) -> MachineNode:
             f"this machine has no node in {home.folder}; make one with: gitquorum setup",
             Exit.NOT_FOUND,
         )
-    context.with_resource(service.alone())
     with as_owner_of(home.folder):
         use_folder(context, home, named=True)
     return home
 
 
-Machine = Annotated[MachineNode, From(_machine)]
+def _machine_alone(context: typer.Context) -> MachineNode:
+    home = machine_of(context)
+    context.with_resource(service.alone())
+    return home
+
+
+Machine = Annotated[MachineNode, From(_machine_alone)]
 
 
 def show_first(
@@ -56,7 +62,7 @@ def show_first(
     return True
 
 
-def check_others_ready(home: MachineNode) -> None:
+def check_others_ready(home: MachineNode, way_out: str = ", or add --force") -> None:
     """Raises ``CommandError`` if a restart of the machine's node could stop all pushes."""
     with as_owner_of(home.folder):
         me = folder.own_node(home.folder).id
@@ -68,7 +74,7 @@ def check_others_ready(home: MachineNode) -> None:
     if down:
         raise CommandError(
             f"nothing was changed, because restarting {me} could stop all pushes while another "
-            f"node is down: {'; '.join(down)}. Try again when it is back, or add --force",
+            f"node is down: {'; '.join(down)}. Try again when it is back{way_out}",
             Exit.UNAVAILABLE,
         )
 

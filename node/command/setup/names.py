@@ -20,7 +20,7 @@ from node.command.output import Output
 from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
 from node.command.setup.plan import checked_url
 from node.common.text.hosts import canonical_host
-from node.config import Config
+from node.config import StoredConfig
 from node.crypto import tls
 from node.crypto.acceptance import refusal_by_all
 from node.crypto.authority import names_in, read_certificates
@@ -56,10 +56,10 @@ def set_public_url(
     if parts.scheme != "https":
         raise CommandError("the URL must begin with https://", Exit.USAGE)
     with as_owner_of(home.folder):
-        before = Config.from_file(home.config)
+        before = StoredConfig.from_file(home.config)
         host = canonical_host(parts.hostname or "")
         values = {"public_url": url, "host_names": list(dict.fromkeys((*before.host_names, host)))}
-        config = Config(**before.model_dump() | values)
+        config = StoredConfig(**before.model_dump() | values)
         own_ca = authority.in_use(home.folder)
         covered = _covers(config.tls_certificate, host)
     steps = [
@@ -109,7 +109,7 @@ def install_certificate(
     """Give this machine's node a certificate from another CA. Run it as root, or as certbot's
     --deploy-hook."""
     with as_owner_of(home.folder):
-        config = Config.from_file(home.config)
+        config = StoredConfig.from_file(home.config)
         own_ca = authority.in_use(home.folder)
     own_url = config.urls[config.me]
     ends_at = _checked(source, urlsplit(own_url).hostname or "")

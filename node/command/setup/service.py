@@ -190,8 +190,34 @@ def remove_timer() -> None:
         _run("systemctl", "daemon-reload")
 
 
+def set_backup_access(settings: str | None) -> None:
+    """Adds the settings that let the node write to a backup folder. ``None`` removes them."""
+    file = system_path(UNITS) / f"{UNIT_FILE}.d" / "backup.conf"
+    if settings:
+        file.parent.mkdir(mode=0o755, exist_ok=True)
+        write_private_text(file, settings, 0o644)
+    elif file.exists():
+        file.unlink()
+    else:
+        return
+    fsync(file.parent)
+    _run("systemctl", "daemon-reload")
+
+
+def bind(folder: Path) -> None:
+    """Tries to mount the folder in the running service."""
+    ask("systemctl", "bind", "--mkdir", SERVICE, str(folder))
+
+
+def main_pid() -> int:
+    """Returns 0 if the service is not running."""
+    pid = ask("systemctl", "show", "--property=MainPID", "--value", SERVICE)
+    return int(pid) if pid.isdecimal() else 0
+
+
 def run_backup() -> None:
     """Waits for as long as the backup takes. Its own requests have time limits."""
+    ask("systemctl", "reset-failed", BACKUP)
     try:
         _run("systemctl", "start", BACKUP, timeout_s=None)
     except CommandError as error:

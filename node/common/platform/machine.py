@@ -17,7 +17,7 @@ from pathlib import Path
 import psutil
 
 from node.common.platform.encryption import encrypted
-from node.common.platform.operator_files import backup_age_s, unsaved
+from node.common.platform.operator_files import unsaved
 from node.common.platform.system import SystemClock
 from node.common.tasks import Supervisor
 from node.config import Config
@@ -37,7 +37,6 @@ class Sample:
     pre_receive: str = ""
     """The SHA-256 of the pre-receive program, or an error message if it is unreadable.
     Empty if no program is configured."""
-    backup_age_s: int | None = None
     rescued: int = 0
 
 
@@ -81,7 +80,6 @@ def read_sample(config: Config) -> Sample:
         at=datetime.now(UTC),
         encrypted=_encrypted(config.data_dir),
         pre_receive=_fingerprint(config.pre_receive) if config.pre_receive else "",
-        backup_age_s=backup_age_s(config.private_key.parent),
         rescued=len(unsaved(config.data_dir)),
     )
 

@@ -1,14 +1,12 @@
-"""Files that commands write beside a running node, and that the node reports: the backup schedule,
-and which rescued repositories are saved. Blocking."""
+"""Files that commands write beside a running node, and that the node reports: the results of a
+backup timer, and which rescued repositories are saved. Blocking."""
 
-import time
 from pathlib import Path
 
 import msgspec
 
 SCHEDULE = "backup-schedule.json"
-BACKUP_AGE_S_MAX = 26 * 3600
-"""A nightly backup is overdue at this age. The alert ``BackupOverdue`` has the same limit."""
+"""The record of a systemd timer that makes nightly backups."""
 
 RESCUED = ".rescued"
 """The folder for replicas that diverged from the cluster's history.
@@ -26,21 +24,13 @@ class BackupSchedule(msgspec.Struct, frozen=True):
 
 def read_schedule(node_folder: Path) -> BackupSchedule | None:
     """Returns ``None`` if no backup is scheduled.
-    A record that cannot be read counts as overdue."""
+    A record that cannot be read has no folder."""
     try:
         return msgspec.json.decode((node_folder / SCHEDULE).read_bytes(), type=BackupSchedule)
     except (FileNotFoundError, NotADirectoryError):
         return None
     except (OSError, ValueError, msgspec.DecodeError):
         return BackupSchedule("", 0)
-
-
-def backup_age_s(node_folder: Path) -> int | None:
-    """Returns the age of the last good backup, or of the schedule if there was none."""
-    schedule = read_schedule(node_folder)
-    if schedule is None:
-        return None
-    return max(0, int(time.time()) - (schedule.good_at_s or schedule.scheduled_at_s))
 
 
 def unsaved(data_dir: Path) -> list[Path]:

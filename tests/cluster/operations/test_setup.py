@@ -1,7 +1,6 @@
 """Tests ``gitquorum setup`` with real nodes, each on a machine of its own
 (``service_machine.py``)."""
 
-import json
 import select
 import shlex
 import shutil
@@ -22,11 +21,10 @@ from node.command.machine_node import as_owner_of
 from node.command.setup import service, summary, waiting
 from node.common.platform.operator_files import SAVED
 from node.protocol.model.object_format import ObjectFormat
-from tests.support.cluster.harness import git, run
+from tests.support.cluster.harness import git
 from tests.support.cluster.service_machine import UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
 from tests.support.values.certificates import certify
-from tests.support.waiting import wait
 
 
 @pytest.fixture
@@ -170,16 +168,18 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert first.run("schedule-backup", str(backup), "--keep", "2").code == 0
     with urlopen(f"http://127.0.0.1:{metrics_port}/metrics") as scraped:
         assert "\ngitquorum_backup_age_seconds " in scraped.read().decode()
-    record = first.folder / "backup-schedule.json"
-    schedule = json.loads(record.read_text())
-    record.write_text(json.dumps(schedule | {"good_at_s": schedule["good_at_s"] - 27 * 3600}))
-    advice = "# on 127.0.0.1: systemctl start gitquorum-backup"
-    wait(lambda: advice in second.run("doctor").out, 60, "doctor reports the overdue backup", 2)
+    assert "on the same file system as the node's data" in second.run("doctor").out
+    assert "the last verification passed" in second.run("schedule-backup", "--show").out
+    backup.rename(backup.with_name("unmounted"))
+    assert "the folder is missing" in second.run("schedule-backup", str(backup), "--now").err
+    assert not backup.exists()
+    advice = f"schedule-backup {backup} --now"
+    assert advice in second.run("doctor").out
+    backup.with_name("unmounted").rename(backup)
+    assert second.run(*advice.split()).code == 0
     # The machines would share the metrics port.
     settings = (first.folder / "node.toml").read_text().partition("\n")[2]
     (first.folder / "node.toml").write_text(settings)
-    run(advice.partition(": ")[2].split(), first.environment, first.root)
-    assert json.loads(record.read_text())["good_at_s"] >= schedule["good_at_s"]
 
     shared = {
         name: (first.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")

@@ -86,6 +86,7 @@ class Machine(Box):
             hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.cursors),
             access_stamp=self.stamp,
             uses=self.uses,
+            backups=self.backups,
             index_folder=self.index_folder,
             probe=self._probe,
         )

@@ -57,7 +57,7 @@ def main():
         metavar="SECONDS",
         help="how long DNS is cached",
     )
-    parser.add_argument("--only", choices=SCENARIOS, help="one scenario instead of both")
+    parser.add_argument("--only", choices=SCENARIOS, help="one scenario instead of all")
     options = parser.parse_args()
     began_at = time.monotonic()
     results = Path(tempfile.mkdtemp(prefix="pods-logs-"))
@@ -65,7 +65,9 @@ def main():
     with ExitStack() as stack:
         old = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         run("sh", "-c", f"git archive {OLD_COMMIT} | tar -xC {old}", cwd=ROOT)
-        images = build(stack, ROOT, __version__), build(stack, old, OLD_VERSION)
+        images = [build(stack, ROOT, __version__)]
+        if options.only in (None, "upgrade"):
+            images.append(build(stack, old, OLD_VERSION))
         stack.callback(run, SCRIPT, state, "down")
         run(SCRIPT, state, "up", *images)
         steps = (
@@ -82,6 +84,7 @@ def main():
             (name, str(cache_s))
             for cache_s in options.dns
             for name in ([options.only] if options.only else SCENARIOS)
+            if name != "backup" or cache_s == options.dns[0]
         ]
         failed = [
             each

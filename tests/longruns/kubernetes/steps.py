@@ -16,6 +16,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from node import __version__
+from tests.longruns import seaweedfs
 from tests.longruns.kubernetes.pushers import Pushers
 from tests.support.cluster.harness import run
 from tests.support.waiting import wait
@@ -24,6 +25,8 @@ ROOT = Path(__file__).parents[3]
 IMAGE = "registry.example.org/gitquorum"
 OLD_COMMIT = "1097801f"
 OLD_VERSION = "0.6.0"
+HUB = "10.199.0.1"
+"""This process's address in the network of ``cluster.sh``."""
 STEP_S = 900.0
 AFTER_S = 10.0
 """The clients go on for this long after each step, whose effects may come late."""
@@ -242,6 +245,39 @@ def lose_volume(release):
     assert release.get("pvc/data-git-2")["spec"]["volumeName"] != volume
 
 
+def back_up(release):
+    """Schedules backups to a real SeaweedFS. They go on when the pod that has set the schedule and
+    made the first one is replaced."""
+    ports = seaweedfs.new_ports()
+    endpoint = f"http://{HUB}:{ports['s3.port']}"
+    release.shell("mkdir bucket", "gitquorum backup new-secret backup.secret")
+    secret = re.search(r"AGE-SECRET-KEY-1\w+", (release.folder / "backup.secret").read_text())[0]
+    (release.folder / "backup.env").write_text(
+        f"AWS_ENDPOINT_URL={endpoint}\nAWS_ACCESS_KEY_ID={seaweedfs.KEY}\n"
+        f"AWS_SECRET_ACCESS_KEY={seaweedfs.SECRET}\nGITQUORUM_BACKUP_SECRET={secret}\n"
+    )
+    page = (ROOT / "docs/run/backup.md").read_text()
+    command = re.search(r"(?ms)^\(cat backup\.env;.*?sh -a$", page)[0]
+
+    def schedule():
+        shown = release.gitquorum("schedule-backup --show --json 2>/dev/null", "git-2")
+        return json.loads(shown)["schedules"][0]
+
+    with seaweedfs.seaweedfs("weed", release.folder / "bucket", ports, seaweedfs.SECRET, HUB):
+        seaweedfs.client_of(endpoint).create_bucket(Bucket="company")
+        release.shell(command)
+        wait(lambda: schedule()["verification"]["state"] == "ok", STEP_S, "it is verified", 5)
+        address = release.addresses()["git-0"]
+        release.shell("kubectl -n dev delete pod git-0")
+        release.gitquorum("schedule-backup --now", "git-1")
+        release.await_ready(3, [address])
+        release.await_healthy()
+        assert schedule()["backup"]["state"] == "ok"
+        outside = "set -a; . ./backup.env; gitquorum backup verify s3://company/git"
+        assert "backup 2 of" in release.shell(outside)
+        release.gitquorum("schedule-backup --off")
+
+
 def check(release):
     release.shell("helm -n dev test git")
     release.await_healthy()
@@ -252,6 +288,7 @@ def check(release):
 SCENARIOS = {
     "routine": (restart, drain, grow, shrink, grow_again, lose_volume),
     "upgrade": (upgrade, finalize),
+    "backup": (back_up,),
 }
 
 

@@ -208,6 +208,7 @@ class Box:
         self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
         self.uses = None
+        self.backups: Any = None
         self.index_folder: Any = MemoryIndexFolder()
         self.data = MemoryFolder()
         self.key = MemoryFolder()
@@ -266,6 +267,7 @@ class Box:
             ),
             access_stamp=self.stamp,
             uses=self.uses,
+            backups=self.backups,
             index_folder=self.index_folder,
             certificate=ServerCertificate.of(config),
             bucket=S3Bucket(config) if config.lfs_store else None,

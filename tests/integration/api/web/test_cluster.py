@@ -11,6 +11,7 @@ from structlog.testing import capture_logs
 
 from api.web import authorization, cluster, pushes
 from node.access.rules import Credential
+from node.catalog.backup_schedules import Plan
 from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import Oid
@@ -255,3 +256,12 @@ async def test_an_operator_reloading_a_page_is_logged_once_a_minute(
         "page index",
         "page show",
     ]
+
+
+async def test_only_admins_see_backups_and_a_schedule_alone_is_no_backup(here: WebSite) -> None:
+    ada = await here.account("ada")
+    root = await here.account("root", admin=True)
+    assert "This node knows of no backup schedule" in await root.reads("/-/cluster")
+    await here.service.backups.set("operator", Plan("s3://company/git"), "")
+    assert "no backup has been completed" in await root.reads("/-/cluster")
+    assert "backup" not in (await ada.reads("/-/cluster")).lower()

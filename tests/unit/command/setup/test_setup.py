@@ -7,17 +7,21 @@ import socket
 import subprocess
 import time
 from contextlib import closing, nullcontext
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from node.client.errors import Exit
+from node.backup import Destination, writing
+from node.client.errors import CommandError, Exit
 from node.command import own_folder
+from node.command.backup.machine import shared_by
 from node.command.deploy.machines import init_machines
 from node.command.doctor import disks
 from node.command.local import authority
 from node.command.machine_node import as_owner_of
 from node.command.output import Output
+from node.command.schedule.folder import hand_over
 from node.command.setup import checks, service, setup, waiting
 from node.config import Config
 from node.crypto import tls
@@ -242,6 +246,10 @@ def test_force_puts_the_earlier_node_aside_once_and_only_if_the_checks_pass(
     [
         ("schedule-backup", "name the folder"),
         ("schedule-backup /backup --at 25:00", "write --at like"),
+        ("schedule-backup /backup --every 5", "--every must be"),
+        ("schedule-backup /backup --keep 2 --keep-all", "contradicts"),
+        ("schedule-backup --off --keep 2", "take only the destination"),
+        ("schedule-backup gs://company/git", "other URLs do not work"),
         ("schedule-backup /back%up", "may have only letters"),
         ("schedule-backup {folder}/backup", "would be lost with the node"),
         ("schedule-backup {root}/bin", "is not a backup folder"),
@@ -255,6 +263,35 @@ def test_bad_input_changes_nothing_on_a_machine(machine, words, said) -> None:
     assert said in refusal(
         machine, lambda: machine.run(*words.format_map(vars(machine)).split()), Exit.USAGE
     )
+
+
+@pytest.mark.skipif(not IS_ROOT, reason="only root can give files away")
+def test_only_backups_are_given_to_the_service_user(machine) -> None:
+    assert found(machine).code == Exit.OK
+    backup = machine.root / "backup"
+    with writing(backup):
+        (backup / "node-2").mkdir()
+        (backup / "node-2/key.pem").touch()
+    give = partial(hand_over, Destination(str(backup)), backup, machine.folder)
+    with pytest.raises(CommandError, match="move node-2 elsewhere"):
+        give()
+    assert {path.stat().st_uid for path in (backup, *backup.rglob("*"))} == {0}
+
+    os.chown(backup, UID, UID)
+    give()
+    assert (backup / "files").stat().st_uid == UID
+    assert (backup / "node-2").stat().st_uid == 0
+    assert (backup / "node-2/key.pem").stat().st_uid == 0
+
+
+def test_commands_read_the_settings_without_the_secrets_in_the_units_environment(machine) -> None:
+    assert found(machine).code == Exit.OK
+    file = machine.folder / "node.toml"
+    file.write_text(f'lfs_store = "s3://bucket/git"\nlfs_access_key = "id"\n{file.read_text()}')
+    assert shared_by(file).settings["lfs_store"] == "s3://bucket/git"
+    assert machine.run("set-public-url", "https://git.example.org", "--dry-run").code == Exit.OK
+    with pytest.raises(ValueError, match="lfs_store needs"):
+        Config.from_file(file)
 
 
 def test_a_certificate_is_copied_for_the_node_if_it_covers_its_name(

@@ -1,0 +1,79 @@
+"""``/-/backup-schedules``, used by ``gitquorum schedule-backup``. It is not public, so the OpenAPI
+document omits it.
+
+Only operators may change a schedule, because a scheduled backup contains the cluster's shared keys.
+No answer contains a schedule's secrets.
+"""
+
+from collections.abc import Awaitable
+
+import msgspec
+from fastapi import APIRouter, Depends, Request, Response
+
+from api.problems import problem
+from api.rest.answers import answer
+from api.rest.bodies import read_json
+from api.rest.parameters import only
+from node.access.records import RecordRefused
+from node.answers.backups import ScheduledBackups
+from node.catalog.backup_schedules import BUCKET_KEY, Plan, folder_key
+from node.config import Config
+from node.crypto.keys import KeyRefused
+from node.facade import Service
+from node.protocol.model.names import check_node_id
+
+PATH = "/-/backup-schedules"
+BODY_BYTES_MAX = 16 * 1024
+
+
+class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
+    plan: Plan
+    secrets: str = ""
+    restored: bool = False
+    """Whether the schedule comes from a backup. Its secrets are then encrypted already."""
+
+
+class BackupRoutes:
+    """The parameter ``node`` selects that node's folder instead of the bucket."""
+
+    def __init__(self, service: Service, config: Config) -> None:
+        self._service = service
+        self._config = config
+        self.router = APIRouter(include_in_schema=False)
+        for method, path, endpoint, parameters in (
+            ("GET", PATH, self.show, ()),
+            ("PUT", PATH, self.set, ()),
+            ("DELETE", PATH, self.remove, ("node",)),
+            ("POST", f"{PATH}/runs", self.request_run, ("node",)),
+        ):
+            self.router.add_api_route(
+                path, endpoint, methods=[method], dependencies=[Depends(only(*parameters))]
+            )
+
+    async def show(self) -> Response:
+        return await self._after(self._service.backups.refresh())
+
+    async def set(self, request: Request) -> Response:
+        new = await read_json(request, _NewSchedule, self._config, BODY_BYTES_MAX)
+        backups = self._service.backups
+        store = backups.restore if new.restored else backups.set
+        return await self._after(store(request.state.who.name, new.plan, new.secrets))
+
+    async def remove(self, request: Request, node: str = "") -> Response:
+        return await self._after(self._service.backups.remove(request.state.who.name, _key(node)))
+
+    async def request_run(self, request: Request, node: str = "") -> Response:
+        return await self._after(
+            self._service.backups.request_run(request.state.who.name, _key(node))
+        )
+
+    async def _after(self, work: Awaitable[None]) -> Response:
+        try:
+            await work
+        except (RecordRefused, KeyRefused) as error:
+            raise problem("invalid-request", f"Nothing was changed: {error}.") from error
+        return answer(ScheduledBackups(schedules=self._service.backups.reports()))
+
+
+def _key(node: str) -> str:
+    return folder_key(check_node_id(node)) if node else BUCKET_KEY

@@ -1,0 +1,95 @@
+"""Makes or verifies one scheduled backup."""
+
+from contextlib import ExitStack
+from dataclasses import replace
+from pathlib import Path
+
+from node.backup import BackupOutcome, Destination, Keep, make_backup, verify_backups
+from node.client import trust
+from node.client.errors import CommandError, Exit
+from node.client.progress import Silent
+from node.client.rest import NodeSilent, acting_with
+from node.client.wording import counted
+from node.command.backup.machine import shared_by
+from node.command.credential_store import CredentialStore
+from node.command.local.home import Home
+from node.command.schedule.secrets import destination_with
+from node.config import StoredConfig
+from node.ports.backups import BackupJob, BackupResult
+from node.ports.errors import NodeError
+
+SOURCES_MAX = 3
+"""If this many nodes fail in turn, the cause is elsewhere."""
+
+
+def perform(job: BackupJob, home: Home) -> BackupResult:
+    """Acts as the operator of the node whose folder is ``home``."""
+    with ExitStack() as stack:
+        stack.enter_context(acting_with(CredentialStore(home)))
+        if (home.folder / "ca.pem").is_file():
+            stack.enter_context(trust.trusting_own(home.folder / "ca.pem", home.has_node))
+        return _result_of(job, home)
+
+
+def _result_of(job: BackupJob, home: Home) -> BackupResult:
+    try:
+        destination = destination_with(job.plan.destination, job.secrets)
+        # A new folder below a mount point would fill the wrong disk.
+        if destination.path and not (destination.path / "backups").is_dir():
+            raise CommandError(
+                "the folder is missing or empty: mount its disk, or run schedule-backup again"
+            )
+        return _back_up(job, destination, home) if job.task == "backup" else _verify(destination)
+    except (CommandError, NodeSilent, NodeError, OSError) as error:
+        return BackupResult(error=str(error))
+
+
+def _back_up(job: BackupJob, destination: Destination, home: Home) -> BackupResult:
+    outcome = _from_healthy_node(job, destination, home)
+    try:
+        replace(outcome, prune_error=None).check()
+    except CommandError as error:
+        return BackupResult(outcome.number, error=str(error))
+    warnings = []
+    if outcome.prune_error:
+        warnings.append(f"no old backup was removed (see --keep-all): {outcome.prune_error}")
+    if destination.path and _shares_file_system(destination.path, home):
+        warnings.append(
+            "it is on the same file system as the node's data, and would be lost with it: "
+            "use a bucket or another disk, and check that the disk is mounted"
+        )
+    return BackupResult(outcome.number, warning="; ".join(warnings))
+
+
+def _from_healthy_node(job: BackupJob, destination: Destination, home: Home) -> BackupOutcome:
+    """Continues on the next node if one stops answering. What was copied until then is reused."""
+    urls = {node.id: node.url for node in home.load().nodes}
+    *others, last = [urls[node] for node in job.sources if node in urls][:SOURCES_MAX]
+    keep = Keep(**job.plan.keep) if job.plan.keep else None
+    keys = shared_by(home.config)
+    for url in others:
+        try:
+            return make_backup(url, destination, Silent(), keep=keep, keys=keys)
+        except NodeSilent:
+            continue
+        except CommandError as error:
+            if error.code is not Exit.UNAVAILABLE:
+                raise
+    return make_backup(last, destination, Silent(), keep=keep, keys=keys)
+
+
+def _shares_file_system(folder: Path, home: Home) -> bool:
+    return folder.stat().st_dev == StoredConfig.from_file(home.config).data_dir.stat().st_dev
+
+
+def _verify(destination: Destination) -> BackupResult:
+    check = verify_backups(destination, Silent())
+    if not check.damages:
+        return BackupResult()
+    return BackupResult(
+        error=(
+            f"{counted(len(check.damages), 'file is', 'files are')} damaged, such as "
+            f"{min(check.damages)}; for details, run: "
+            f"gitquorum backup verify {destination.quoted}"
+        )
+    )

@@ -1,0 +1,89 @@
+"""The options that say when scheduled backups are made, and which of them are kept."""
+
+import re
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Annotated, cast, get_args
+
+import typer
+
+from node.catalog.backup_schedules import Hours, Plan
+from node.client.errors import CommandError, Exit
+from node.client.wording import counted
+
+NIGHTLY_FOLDER = {"last": 30}
+USUAL = {"hourly": 24, "daily": 30, "monthly": 12}
+
+
+def _count(what: str) -> typer.models.OptionInfo:
+    return cast("typer.models.OptionInfo", typer.Option(min=1, metavar="N", help=what))
+
+
+@dataclass(frozen=True, kw_only=True)
+class PlanOptions:
+    every: Annotated[
+        int, typer.Option(metavar="HOURS", help="The interval: 1, 2, 3, 4, 6, 8, 12 or 24 hours.")
+    ] = 24
+    at: Annotated[
+        str, typer.Option(metavar="HH:MM", help="The time of one run, by this machine's clock.")
+    ] = "02:30"
+    keep: Annotated[int | None, _count("Keep the last N backups.")] = None
+    keep_hourly: Annotated[int | None, _count("Keep one for each of the last N hours.")] = None
+    keep_daily: Annotated[int | None, _count("Keep one for each of the last N days.")] = None
+    keep_monthly: Annotated[int | None, _count("Keep one for each of the last N months.")] = None
+    keep_all: Annotated[
+        bool, typer.Option("--keep-all", help="Remove none, as with credentials that cannot.")
+    ] = False
+    verify_every: Annotated[
+        int,
+        typer.Option(min=0, max=366, metavar="DAYS", help="How often to verify. 0 means never."),
+    ] = 7
+
+    def plan(self, destination: str, node: str) -> Plan:
+        """Raises ``CommandError``."""
+        if self.every not in get_args(Hours):
+            raise CommandError("--every must be 1, 2, 3, 4, 6, 8, 12 or 24 hours", Exit.USAGE)
+        return Plan(
+            destination=destination,
+            node=node,
+            every_h=cast("Hours", self.every),
+            at_minute=self._utc_minute(),
+            verify_days=self.verify_every,
+            keep=self._kept(is_folder=bool(node)),
+        )
+
+    def _utc_minute(self) -> int:
+        if not re.fullmatch(r"([01][0-9]|2[0-3]):[0-5][0-9]", self.at):
+            raise CommandError("write --at like 02:30", Exit.USAGE)
+        hour, minute = map(int, self.at.split(":"))
+        offset = datetime.now().astimezone().utcoffset() or timedelta()
+        return (60 * hour + minute - offset // timedelta(minutes=1)) % (24 * 60)
+
+    def _kept(self, *, is_folder: bool) -> dict[str, int]:
+        counts = {
+            "last": self.keep,
+            "hourly": self.keep_hourly,
+            "daily": self.keep_daily,
+            "monthly": self.keep_monthly,
+        }
+        given = {kind: count for kind, count in counts.items() if count}
+        if given and self.keep_all:
+            raise CommandError("--keep-all contradicts the other --keep options", Exit.USAGE)
+        if given or self.keep_all:
+            return given
+        return NIGHTLY_FOLDER if is_folder and self.every == 24 else USUAL
+
+
+def when(every_h: int, utc_time: str) -> str:
+    if every_h == 24:
+        return f"every day at {utc_time} UTC"
+    interval = "hour" if every_h == 1 else f"{every_h} hours"
+    return f"every {interval}, counted from {utc_time} UTC"
+
+
+def what_is_kept(keep: dict[str, int]) -> str:
+    parts = [
+        f"the last {counted(count, 'backup')}" if kind == "last" else f"{count} {kind}"
+        for kind, count in keep.items()
+    ]
+    return ", ".join(parts) or "all backups"

@@ -1,0 +1,296 @@
+"""``gitquorum schedule-backup``: gives the cluster a backup schedule, and waits for its first
+backup. The nodes run it (``service/backups``).
+
+Below level 6 a cluster cannot store a schedule, so a nightly backup to a folder gets a systemd
+timer instead.
+"""
+
+import os
+from dataclasses import replace
+from pathlib import Path
+from typing import Annotated, Any
+
+import typer
+
+from node.answers.backups import ScheduledBackup
+from node.answers.nodes import Health
+from node.backup import Destination, check_destination
+from node.catalog.backup_schedules import Plan
+from node.client.errors import CommandError, Exit
+from node.client.rest import first_alive, get
+from node.client.schedules import remove_schedule, request_run, schedules_at, set_schedule
+from node.command.backup.destination import StoreOptions, destination_of
+from node.command.local.home import ClusterNode, Home
+from node.command.machine_node import MachineNode
+from node.command.options import Confirm, From
+from node.command.output import Output, facts
+from node.command.schedule import timer
+from node.command.schedule.folder import check_folder, hand_over, open_to_service
+from node.command.schedule.options import PlanOptions, what_is_kept, when
+from node.command.schedule.secrets import secrets_of
+from node.command.schedule.waiting import await_results
+from node.command.setup import service
+from node.command.setup.machine import DryRun, machine_of, show_first
+from node.protocol.features import Feature
+
+
+def _node_home(context: typer.Context) -> Home:
+    """A schedule needs a node's key, so a login does not count."""
+    home: Home = context.obj.home
+    machine = MachineNode()
+    has_service = machine.is_readable or machine.is_locked
+    if isinstance(home, MachineNode) or (has_service and not context.obj.home_is_named):
+        return machine_of(context)
+    home.load()
+    return home
+
+
+def schedule_backup(
+    home: Annotated[Home, From(_node_home)],
+    path: Annotated[
+        str | None,
+        typer.Argument(
+            help="s3://BUCKET/PREFIX, or a folder on another disk of this machine.",
+            metavar="DESTINATION",
+        ),
+    ],
+    options: Annotated[PlanOptions, From(PlanOptions)],
+    store: Annotated[StoreOptions, From(StoreOptions)],
+    output: Output,
+    confirm: Confirm,
+    *,
+    show: Annotated[bool, typer.Option("--show", help="Show the schedules and results.")] = False,
+    now: Annotated[bool, typer.Option("--now", help="Run an existing schedule now.")] = False,
+    off: Annotated[
+        bool, typer.Option("--off", help="Remove the schedule. The backups stay.")
+    ] = False,
+    dry_run: DryRun = False,
+) -> None:
+    """Let the cluster back itself up with its shared keys, now and regularly, and verify the
+    backups. Run it as root on a node's machine, or in a node's container.
+
+    By default, it keeps 24 hourly, 30 daily and 12 monthly backups, or the last 30 of a nightly
+    backup to a folder."""
+    actions = (show, now, off).count(True)
+    if not (actions or path):
+        raise CommandError(
+            "name the folder or the bucket of the backups, or give --show, --now or --off",
+            Exit.USAGE,
+        )
+    if actions > 1 or (actions and options != PlanOptions()):
+        raise CommandError("--show, --now and --off take only the destination", Exit.USAGE)
+    command = _Command(home, output, confirm, dry_run=dry_run)
+    if show:
+        command.show()
+    elif now:
+        command.run_now(path)
+    elif off:
+        command.remove(path)
+    elif path:
+        command.set(destination_of(path, store), options)
+
+
+class _Command:
+    def __init__(self, home: Home, output: Output, confirm: Confirm, *, dry_run: bool) -> None:
+        self._home = home
+        self._machine = home if isinstance(home, MachineNode) else None
+        self._output = output
+        self._confirm = confirm
+        self._dry_run = dry_run
+
+    def set(self, destination: Destination, options: PlanOptions) -> None:
+        node = self._own_node()
+        folder = destination.path and destination.path.resolve()
+        if folder:
+            check_folder(folder, self._home.folder)
+            destination = replace(destination, name=str(folder))
+        plan = options.plan(destination.name, node.id if folder else "")
+        refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", self._level())
+        if refusal:
+            is_nightly = options == PlanOptions(at=options.at, keep=options.keep)
+            if not (self._machine and folder and is_nightly) or destination.secret:
+                raise CommandError(refusal, Exit.USAGE)
+            self._set_timer(self._machine, folder, plan.keep["last"], options.at)
+            return
+
+        if not self._shown_first(self._steps(plan, destination)):
+            return
+        # A mistake must not replace a working schedule.
+        if not folder or (folder / "backups").exists():
+            check_destination(self._url(), destination, self._output)
+        if folder:
+            self._prepare(destination, folder)
+        secrets = secrets_of(destination)
+        schedule = set_schedule(self._url(), plan, secrets)
+        if folder and self._machine:
+            timer.remove_timer(self._machine)
+        schedule = await_results(self._url, schedule, self._output)
+        self._output.result(
+            _result(schedule) | {"at": options.at},
+            f"{plan.destination} has a backup, and gets one {when(plan.every_h, schedule['at'])}",
+        )
+
+    def _steps(self, plan: Plan, destination: Destination) -> list[str]:
+        hour, minute = divmod(plan.at_minute, 60)
+        times = when(plan.every_h, f"{hour:02}:{minute:02}")
+        runner = plan.node or "any healthy node"
+        steps = [
+            f"let {runner} back up the cluster to {plan.destination}, now and {times}",
+            f"keep {what_is_kept(dict(plan.keep))}",
+        ]
+        if plan.verify_days:
+            steps.append(f"verify the backups now and every {plan.verify_days} days")
+        steps.append(_keys_step(destination))
+        if not plan.node:
+            steps.append("store the bucket's credentials in the cluster, encrypted")
+        elif self._machine:
+            steps.append(f"give that folder to the user {service.USER}, which may restart the node")
+        for each in schedules_at(self._url()):
+            if each["node_id"] == plan.node and each["destination"] != plan.destination:
+                steps.append(f"make no more backups to {each['destination']}")
+        return steps
+
+    def _prepare(self, destination: Destination, folder: Path) -> None:
+        if self._machine is None:
+            hand_over(destination, folder, self._home.folder)
+            return
+        with service.alone():
+            hand_over(destination, folder, self._home.folder)
+            open_to_service(self._machine, folder, self._output)
+
+    def _set_timer(self, machine: MachineNode, folder: Path, keep: int, at: str) -> None:
+        destination = Destination(str(folder))
+        steps = [
+            f"give {folder} to the user {service.USER}",
+            (
+                f"back up the cluster there, now and every day at {at}, "
+                f"and remove all but the last {keep} backups"
+            ),
+            _keys_step(destination),
+        ]
+        if not self._shown_first(steps):
+            return
+        with service.alone():
+            hand_over(destination, folder, machine.folder)
+            timer.install_timer(machine, folder, keep, at)
+        with self._output.waiting(
+            "making the first backup; if this command is interrupted, the backup continues …"
+        ):
+            service.run_backup()
+        self._output.result(
+            {"folder": str(folder), "keep": keep, "at": at},
+            f"{folder} has a backup, and gets one every day at {at}",
+        )
+
+    def show(self) -> None:
+        schedules = schedules_at(self._url())
+        if not schedules or self._output.as_json:
+            self._output.result({"schedules": schedules}, "no backup is scheduled")
+            return
+        for each in schedules:
+            self._output.result(None, facts(_facts(each)))
+
+    def run_now(self, path: str | None) -> None:
+        schedule = self._chosen(path)
+        if schedule is None:
+            raise CommandError("no backup is scheduled", Exit.NOT_FOUND)
+        if schedule["timer"]:
+            advice = f"run on {schedule['node_id']}: systemctl start {service.BACKUP}"
+            raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
+        if schedule["backup"]["state"] == "held":
+            raise CommandError(schedule["backup"]["detail"])
+        if self._dry_run:
+            self._shown_first([f"back up the cluster to {schedule['destination']} now"])
+            return
+        requested = request_run(self._url(), schedule["node_id"])
+        schedule = await_results(self._url, requested, self._output)
+        self._output.result(_result(schedule), schedule["backup"]["detail"])
+
+    def remove(self, path: str | None) -> None:
+        own = self._own_node().id
+        timed = timer.timer_folder(self._machine) if self._machine else None
+        if timed is not None and (path is None or os.path.realpath(path) == timed):
+            node, name = own, timed or "this machine's folder"
+        elif schedule := self._chosen(path):
+            node, name = schedule["node_id"], schedule["destination"]
+        else:
+            self._output.result({"folder": None}, "no backup is scheduled here")
+            return
+        if not self._shown_first([f"make no more backups to {name}"]):
+            return
+        if self._machine and node == own:
+            timer.remove_timer(self._machine)
+            service.set_backup_access(None)
+        if Feature.BACKUP_SCHEDULES.allowed_at(self._level()):
+            remove_schedule(self._url(), node)
+        self._output.result({"folder": None}, f"no backup to {name} is scheduled any more")
+
+    def _chosen(self, path: str | None) -> ScheduledBackup | None:
+        """Returns the schedule with this destination. Without one, it is that of this node's
+        folder, or else the bucket's."""
+        own = self._own_node().id
+        schedules = schedules_at(self._url())
+        if path is None:
+            found = [each for each in schedules if each["node_id"] in (own, "")]
+        else:
+            names = (path.rstrip("/"), os.path.realpath(path))
+            found = [each for each in schedules if each["destination"] in names]
+            if not found:
+                advice = "see: gitquorum schedule-backup --show"
+                raise CommandError(f"no backup to {path} is scheduled; {advice}", Exit.NOT_FOUND)
+        # Several machines may use the same path. That of a removed node has no machine to run on.
+        members = {each.id for each in self._home.load().nodes}
+        if path:
+            found.sort(key=lambda each: (each["node_id"] in members, each["node_id"] != own))
+        else:
+            found.sort(key=lambda each: each["node_id"] != own)
+        return found[0] if found else None
+
+    def _shown_first(self, steps: list[str]) -> bool:
+        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run)
+
+    def _own_node(self) -> ClusterNode:
+        """In a local cluster, that is the first node."""
+        nodes = self._home.load().nodes
+        return next((each for each in nodes if each.folder == self._home.folder), nodes[0])
+
+    def _level(self) -> int:
+        health = get(self._url(), "/health").require("cannot read the cluster's level", Health)
+        if "level" not in health:
+            raise CommandError("the node does not accept this key; see: gitquorum doctor")
+        return health["level"]
+
+    def _url(self) -> str:
+        urls = (self._own_node().url, *(each.url for each in self._home.load().nodes))
+        return first_alive(dict.fromkeys(urls), local=self._home.exists)
+
+
+def _keys_step(destination: Destination) -> str:
+    reader = "has the backups and their secret" if destination.secret else "can read the backups"
+    return (
+        "save the cluster's shared keys and passwords there too, "
+        f"so whoever {reader} can pose as the cluster"
+    )
+
+
+def _result(schedule: ScheduledBackup) -> dict[str, Any]:
+    return {
+        "folder": schedule["destination"],
+        "keep": schedule["keep"].get("last", 0),
+        "schedule": schedule,
+    }
+
+
+def _facts(schedule: ScheduledBackup) -> dict[str, object]:
+    node = schedule["node_id"]
+    if schedule["timer"]:
+        plan = {"when": "every night, from a systemd timer"}
+    else:
+        times = when(schedule["every_hours"], schedule["at"])
+        plan = {"when": times, "keeps": what_is_kept(schedule["keep"])}
+    return {
+        "destination": schedule["destination"] + (f" on {node}" if node else ""),
+        **plan,
+        "backup": schedule["backup"]["detail"],
+        "verification": schedule["verification"]["detail"],
+    }

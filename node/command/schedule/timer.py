@@ -1,0 +1,69 @@
+"""The systemd timer that makes nightly backups until the cluster's level lets it store a schedule.
+Timers that earlier releases have installed are of the same kind."""
+
+import time
+from pathlib import Path
+
+from node.command.backup.machine import save_schedule
+from node.command.deploy.machines import PROGRAM
+from node.command.machine_node import MachineNode, as_owner_of, system_path
+from node.command.setup import service
+from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
+
+SERVICE_UNIT = """\
+# Made by gitquorum schedule-backup, which replaces this file when it is run again.
+[Unit]
+Description=gitquorum backup to {folder}
+After=gitquorum.service
+RequiresMountsFor={folder}
+StartLimitIntervalSec=12h
+StartLimitBurst=4
+
+[Service]
+Type=oneshot
+User=gitquorum
+ExecStart={program} -C {place} backup make {folder} --keep {keep} --with-keys
+# After a boot, the node may not be ready yet.
+Restart=on-failure
+RestartSec=10min
+Nice=10
+NoNewPrivileges=yes
+"""
+TIMER_UNIT = """\
+# Made by gitquorum schedule-backup, which replaces this file when it is run again.
+[Unit]
+Description=Nightly gitquorum backup
+
+[Timer]
+OnCalendar=*-*-* {at}
+Persistent=true
+
+[Install]
+WantedBy=timers.target
+"""
+
+
+def install_timer(home: MachineNode, folder: Path, keep: int, at: str) -> None:
+    with as_owner_of(home.folder):
+        earlier = read_schedule(home.folder)
+        if earlier is None or earlier.folder != str(folder):
+            save_schedule(home.folder, BackupSchedule(str(folder), int(time.time())))
+    unit = SERVICE_UNIT.format(
+        folder=folder, keep=keep, program=system_path(PROGRAM), place=home.folder
+    )
+    service.install_timer(unit, TIMER_UNIT.format(at=at))
+
+
+def timer_folder(home: MachineNode) -> str | None:
+    """Returns the folder of this machine's timer, which is empty if unknown, or ``None``."""
+    with as_owner_of(home.folder):
+        record = read_schedule(home.folder)
+    if record:
+        return record.folder
+    return "" if service.has_timer() else None
+
+
+def remove_timer(home: MachineNode) -> None:
+    service.remove_timer()
+    with as_owner_of(home.folder):
+        (home.folder / SCHEDULE).unlink(missing_ok=True)

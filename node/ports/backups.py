@@ -1,0 +1,39 @@
+"""How a node makes and verifies scheduled backups."""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+import msgspec
+
+from node.catalog.backup_schedules import Plan, Task
+from node.common.platform.operator_files import BackupSchedule
+
+
+class BackupJob(msgspec.Struct, frozen=True):
+    task: Task
+    plan: Plan
+    secrets: str
+    """What opens the destination, decrypted. Only the commands know its format."""
+    sources: Sequence[str]
+    """The nodes to read from, in the order in which they are tried."""
+
+
+class BackupResult(msgspec.Struct, frozen=True):
+    """The fields have the same meaning as those of a ``Run``."""
+
+    number: int = 0
+    error: str = ""
+    warning: str = ""
+
+
+class BackupRunner(Protocol):
+    async def run(self, job: BackupJob) -> BackupResult:
+        """Every failure is a result. Cancelling the call ends the job."""
+
+    async def remove_leftovers(self) -> None:
+        """Removes the temporary files of a job whose node was killed."""
+
+    async def timer(self) -> BackupSchedule | None:
+        """Returns the record of this machine's systemd timer, if it has one."""
+
+    async def has_backups(self, folder: str) -> bool: ...

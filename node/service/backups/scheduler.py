@@ -1,0 +1,222 @@
+"""Runs the scheduled backups and verifications that are due, one at a time on each node.
+
+Every node looks at the schedules. They take turns to claim a run, beginning after the node on which
+the last one has failed, so a fault of one machine delays a backup but does not prevent it. If the
+node with the claim stops, another one records the interruption, and the run is due again.
+"""
+
+import asyncio
+from collections.abc import Hashable
+from itertools import count
+
+import structlog
+from msgspec.structs import replace
+
+from node.access.records import SYSTEM
+from node.catalog.backup_schedules import Plan, Results, Run, Schedule, Task, due, ended, folder_key
+from node.common.platform.operator_files import BackupSchedule
+from node.common.tasks import cancel_all
+from node.crypto.keys import KeyRefused
+from node.ports.backups import BackupJob, BackupResult, BackupRunner
+from node.ports.errors import NodeError
+from node.protocol.model.ids import NodeId
+from node.replica.parts import ClusterView, Environment
+from node.service.backups.schedules import BackupSchedules
+from node.service.cluster.readiness import NodeReadiness
+
+ROUND_S = 2.0
+TIMER_ROUNDS = 5
+"""The number of rounds between two looks at the record of a systemd timer."""
+TURN_S = 10.0
+"""Each node lets a due run wait this much longer than the node before it."""
+ABSENT_S = 30.0
+"""A node loses its claim if it is absent for this long. A short outage ends no run."""
+TEXT_LENGTH_MAX = 600
+
+log = structlog.get_logger()
+
+
+class BackupScheduler:
+    def __init__(
+        self,
+        env: Environment,
+        cluster: ClusterView,
+        readiness: NodeReadiness,
+        schedules: BackupSchedules,
+        runner: BackupRunner,
+    ) -> None:
+        self._me = env.config.me
+        self._clock = env.clock
+        self._nodes = cluster.nodes
+        self._peers = cluster.peers
+        self._schedules = schedules
+        self._runner = runner
+        self._readiness = readiness
+        self._folder_checked = False
+        self._waiting: dict[str, tuple[Hashable, float]] = {}
+        """For each schedule, what this node is waiting for, and since when."""
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        await self._runner.remove_leftovers()
+        for number in count():
+            await asyncio.sleep(ROUND_S if number else 0)
+            if number % TIMER_ROUNDS == 0:
+                record = await self._runner.timer()
+                self._schedules.own_timer = _of_timer(record, self._me) if record else None
+            is_serving = self._readiness.accepts_clients("read") and not self._readiness.stopping
+            if not (self._schedules.allowed and is_serving):
+                continue
+            try:
+                if not self._folder_checked:
+                    await self._check_folder()
+                await self._report_timer()
+                for key in self._schedules.current:
+                    await self._attend(key)
+            except NodeError as error:
+                log.debug("backup schedules are tried again in the next round", error=str(error))
+
+    async def _attend(self, key: str) -> None:
+        schedule = self._schedules.current.get(key)
+        if schedule is None or self._schedules.is_held(schedule):
+            return
+        claim = schedule.running
+        task = due(schedule, self._clock.wall_ms())
+        if claim and claim.node == self._me:  # it is from before a restart
+            await self._interrupt(key, claim)
+        elif claim and claim.node not in self._present():
+            if self._has_waited(key, claim, ABSENT_S):
+                await self._interrupt(key, claim)
+        elif task and schedule.plan.node in ("", self._me):
+            if self._has_waited(key, (task, schedule.results(task)), self._turn_s(schedule, task)):
+                await self._perform(key, task)
+        else:
+            self._waiting.pop(key, None)
+
+    def _has_waited(self, key: str, cause: Hashable, wanted_s: float) -> bool:
+        now = self._clock.now()
+        if key not in self._waiting or self._waiting[key][0] != cause:
+            self._waiting[key] = cause, now
+        return now - self._waiting[key][1] >= wanted_s
+
+    def _present(self) -> list[NodeId]:
+        """Returns this node and the peers that work, those of the home region first."""
+        nodes = self._nodes
+        present = {self._me, *nodes.others} - self._peers.suspected
+        return sorted(present, key=lambda node: (nodes.region_of(node) != nodes.home, node))
+
+    def _turn_s(self, schedule: Schedule, task: Task) -> float:
+        if schedule.plan.node:
+            return 0.0
+        order = self._present()
+        if self._readiness.degradation.cause:
+            return TURN_S * len(order)
+        failed = schedule.results(task).failed
+        first = order.index(NodeId(failed.node)) + 1 if failed and failed.node in order else 0
+        return TURN_S * ((order.index(self._me) - first) % len(order))
+
+    async def _perform(self, key: str, task: Task) -> None:
+        now_ms = self._clock.wall_ms()
+
+        def claimed(found: Schedule | None) -> Schedule | None:
+            if found is None or self._schedules.is_held(found) or due(found, now_ms) != task:
+                return found
+            return replace(found, running=Run(task, self._me, found.revision, now_ms))
+
+        await self._schedules.change(SYSTEM, key, claimed)
+        self._waiting.pop(key, None)
+        schedule = self._schedules.current.get(key)
+        claim = schedule.running if schedule else None
+        if schedule is None or claim is None or claim.node != self._me:
+            return
+        log.info("scheduled backup started", task=task, destination=schedule.plan.destination)
+        working = asyncio.create_task(self._work(schedule, task))
+        try:
+            while self._holds(key, claim) and not working.done():
+                await asyncio.wait([working], timeout=ROUND_S)
+        finally:
+            await cancel_all([working])
+        if not working.cancelled():
+            await self._record(schedule.plan, claim, working.result())
+
+    def _holds(self, key: str, claim: Run) -> bool:
+        schedule = self._schedules.current.get(key)
+        return schedule is not None and schedule.running == claim
+
+    async def _work(self, schedule: Schedule, task: Task) -> BackupResult:
+        try:
+            secrets = await self._schedules.decrypt(schedule.secrets)
+        except KeyRefused as refused:
+            return BackupResult(error=str(refused))
+        sources = sorted(self._present(), key=lambda node: node != self._me)
+        # A folder's run cannot move to another node, but it can read from another one.
+        first = schedule.backup.failures % len(sources) if schedule.plan.node else 0
+        job = BackupJob(task, schedule.plan, secrets, sources[first:] + sources[:first])
+        return await self._runner.run(job)
+
+    async def _record(self, plan: Plan, claim: Run, result: BackupResult) -> None:
+        """Tries until the result is stored, or another node has withdrawn the claim."""
+        run = replace(
+            claim,
+            ended_ms=self._clock.wall_ms(),
+            number=result.number,
+            error=result.error[:TEXT_LENGTH_MAX],
+            warning=result.warning[:TEXT_LENGTH_MAX],
+        )
+        about = {"task": claim.task, "destination": plan.destination}
+        if run.error:
+            log.warning("scheduled backup failed", **about, reason=run.error)
+        else:
+            log.info("scheduled backup completed", **about, number=run.number)
+        while self._holds(plan.key, claim):
+            try:
+                await self._end(plan.key, claim, run)
+            except NodeError:
+                await asyncio.sleep(ROUND_S)
+
+    async def _interrupt(self, key: str, claim: Run) -> None:
+        error = "the node stopped, or was cut off"
+        run = replace(claim, ended_ms=self._clock.wall_ms(), error=error, interrupted=True)
+        await self._end(key, claim, run)
+
+    async def _end(self, key: str, claim: Run, run: Run) -> None:
+        await self._schedules.change(SYSTEM, key, lambda found: found and ended(found, claim, run))
+
+    # ------------------------------------------------------------ this machine's folder
+
+    async def _check_folder(self) -> None:
+        """Forgets the backups in a folder that is gone, as on a machine that replaces another."""
+        key = folder_key(self._me)
+        own = self._schedules.current.get(key)
+        if own and not own.timer and not await self._runner.has_backups(own.plan.destination):
+            await self._schedules.change(SYSTEM, key, lambda found: _emptied(found, own.plan))
+        self._folder_checked = True
+
+    async def _report_timer(self) -> None:
+        """Tells the cluster what the timer of ``schedule-backup`` below level 6 has achieved."""
+        timer = self._schedules.own_timer
+        key = folder_key(self._me)
+
+        def reported(found: Schedule | None) -> Schedule | None:
+            if found and not found.timer:
+                return found
+            return timer or (found and _emptied(found, found.plan))
+
+        known = self._schedules.current.get(key)
+        if reported(known) != known:
+            await self._schedules.change(SYSTEM, key, reported)
+
+
+def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:
+    if schedule is None or schedule.plan != plan or schedule.backup.completed is None:
+        return schedule
+    error = "the machine no longer has the folder or its timer"
+    lost = replace(schedule.backup.completed, number=0, warning="", error=error)
+    return replace(schedule, backup=Results(failed=lost, failures=1), verification=Results())
+
+
+def _of_timer(timer: BackupSchedule, node: NodeId) -> Schedule:
+    good_ms = 1000 * timer.good_at_s
+    completed = Run("backup", node, 1, good_ms, good_ms) if good_ms else None
+    plan = Plan(timer.folder or "an unknown folder", node)
+    return Schedule(plan, 1000 * timer.scheduled_at_s, timer=True, backup=Results(completed))

@@ -1,0 +1,118 @@
+"""Changes the cluster's backup schedules, and reports them as this node knows them."""
+
+import asyncio
+from collections.abc import Callable
+
+import structlog
+from msgspec.structs import replace
+
+from node.access.records import RecordRefused
+from node.answers.backups import ScheduledBackup
+from node.catalog.backup_schedules import Plan, Schedule, encode, planned, schedules_in
+from node.catalog.repositories import Lists
+from node.catalog.restoration import awaits_takeover
+from node.crypto.hook_keys import decrypt_secret, encrypt_secret, read_hook_keys
+from node.crypto.keys import KeyRefused
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
+from node.replica.parts import ClusterView, Environment
+from node.service.admin.lists import ListWriter
+from node.service.backups.report import report
+
+Edit = Callable[[Schedule | None], Schedule | None]
+
+log = structlog.get_logger()
+
+
+class BackupSchedules:
+    """The caller checks rights. Changes raise ``RecordRefused``, ``KeyRefused`` and
+    ``NodeError``."""
+
+    def __init__(
+        self, env: Environment, levels: LevelStore, cluster: ClusterView, writer: ListWriter
+    ) -> None:
+        self._env = env
+        self._levels = levels
+        self._cluster = cluster
+        self._catalog = cluster.catalog
+        self._writer = writer
+        self.own_timer: Schedule | None = None
+        """This machine's systemd timer. Below level 6, no other node knows of it."""
+
+    @property
+    def current(self) -> dict[str, Schedule]:
+        return schedules_in(self._catalog.lists)
+
+    @property
+    def allowed(self) -> bool:
+        return self._levels.current.allows(Feature.BACKUP_SCHEDULES)
+
+    def is_held(self, schedule: Schedule) -> bool:
+        return schedule.restored and awaits_takeover(self._catalog.lists)
+
+    def reports(self) -> list[ScheduledBackup]:
+        """A node that is cut off knows fewer runs, so it never reports too recent a backup."""
+        now_ms = self._env.clock.wall_ms()
+        schedules = self.current
+        if self.own_timer and not self.allowed:
+            schedules[self.own_timer.plan.key] = self.own_timer
+        return [report(each, now_ms, held=self.is_held(each)) for each in schedules.values()]
+
+    async def refresh(self) -> None:
+        await self._catalog.refresh()
+
+    async def set(self, actor: str, plan: Plan, secrets: str) -> None:
+        self._check(plan)
+        box = secrets and encrypt_secret(secrets, await self._keys())
+        now_ms = self._env.clock.wall_ms()
+        await self.change(actor, plan.key, lambda earlier: planned(earlier, plan, box, now_ms))
+        log.info("backup scheduled", destination=plan.destination, account=actor)
+
+    async def restore(self, actor: str, plan: Plan, box: str) -> None:
+        """Adopts a schedule from a backup, unless this cluster has its own."""
+        self._check(plan)
+        await self.decrypt(box)
+        restored = Schedule(plan, self._env.clock.wall_ms(), secrets=box, restored=True)
+        await self.change(actor, plan.key, lambda own: own or restored)
+
+    async def request_run(self, actor: str, key: str) -> None:
+        await self.change(
+            actor, key, lambda found: found and replace(found, revision=found.revision + 1)
+        )
+
+    async def remove(self, actor: str, key: str) -> None:
+        await self.change(actor, key, lambda _: None)
+        log.info("backup schedule removed", schedule=key, account=actor)
+
+    async def change(self, actor: str, key: str, edit: Edit) -> None:
+        """Applies ``edit`` to the newest version of one schedule. ``None`` stands for none."""
+
+        def records(lists: Lists) -> dict[str, bytes | None]:
+            before = schedules_in(lists).get(key)
+            after = edit(before)
+            if after == before:
+                return {}
+            return {key: encode(after) if after else None}
+
+        await self._writer.update(actor, records)
+
+    async def decrypt(self, box: str) -> str:
+        secrets = box and decrypt_secret(box, await self._keys())
+        if secrets is None:
+            raise KeyRefused(
+                f"the hook.key of {self._env.config.me} cannot decrypt the schedule's secrets: "
+                "put the old hook.key on every node, or run schedule-backup again"
+            )
+        return secrets
+
+    async def _keys(self) -> tuple[bytes, ...]:
+        return await asyncio.to_thread(read_hook_keys, self._env.config.hook_key)
+
+    def _check(self, plan: Plan) -> None:
+        level = self._levels.current.active
+        if refusal := Feature.BACKUP_SCHEDULES.refusal("a backup schedule", level):
+            raise RecordRefused(refusal)
+        if plan.node and plan.node not in self._cluster.nodes.members:
+            raise RecordRefused(f"{plan.node} is not a member of this cluster")
+        if not plan.destination.startswith("/" if plan.node else "s3://"):
+            raise RecordRefused("the destination must be a bucket, or a node's folder by its path")

@@ -1,0 +1,351 @@
+"""The cluster stores a backup schedule, any healthy node runs it, and every node reports only what
+was completed. The backups themselves are scripted."""
+
+import asyncio
+from contextlib import asynccontextmanager
+from math import inf
+from unittest.mock import patch
+
+import pytest
+
+from node.access.records import RecordRefused
+from node.catalog import restoration
+from node.catalog.backup_schedules import (
+    BUCKET_KEY,
+    DAY_MS,
+    HOUR_MS,
+    INCOMPLETE_TRIES,
+    Plan,
+    Results,
+    Run,
+    Schedule,
+    due,
+    folder_key,
+)
+from node.common.platform.operator_files import BackupSchedule
+from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
+from node.crypto.keys import KeyRefused
+from node.ports.backups import BackupResult
+from node.protocol.levels import UNAWARE
+from node.service.backups.report import report
+from node.service.backups.scheduler import ABSENT_S
+from tests.support.in_process.runtime import A, B, C, InProcessCluster, simulated
+from tests.support.waiting import until
+
+BUCKET = Plan("s3://company/git")
+FOLDER = Plan("/backup/git", A)
+MIDNIGHT_MS = 20_000 * DAY_MS
+
+
+class Runner:
+    """One node's backups. Each takes ``takes_s``, and fails with ``error`` if that is set."""
+
+    def __init__(self, node, jobs):
+        self.takes_s = 3
+        self.error = ""
+        self.damage = ""
+        self.record = None
+        self.has_folder = True
+        self.cancelled = 0
+        self._node = node
+        self._jobs = jobs
+
+    async def run(self, job):
+        self._jobs.append((self._node, job))
+        number = len(self._jobs)
+        try:
+            await asyncio.sleep(self.takes_s)
+        except asyncio.CancelledError:
+            self.cancelled += 1
+            raise
+        if job.task == "verification":
+            return BackupResult(error=self.damage)
+        return BackupResult(error=self.error) if self.error else BackupResult(number)
+
+    async def remove_leftovers(self):
+        pass
+
+    async def timer(self):
+        return self.record
+
+    async def has_backups(self, folder):
+        return self.has_folder
+
+
+class Scheduled(InProcessCluster):
+    def __init__(self, **settings):
+        super().__init__(heartbeat_s=3, suspect_after_s=7, **settings)
+        self.jobs = []
+        for node, box in self.boxes.items():
+            box.backups = Runner(node, self.jobs)
+
+    @property
+    def runners(self):
+        return [node for node, _ in self.jobs]
+
+    async def schedule(self, plan, secrets=""):
+        await self[A].service.backups.set("operator", plan, secrets)
+
+    def shown(self, node, task="backup"):
+        reports = self[node].service.backups.reports()
+        return reports[0][task] if reports else {"state": None}
+
+    async def reaches(self, state, *nodes, task="backup"):
+        def is_shown():
+            return all(self.shown(node, task)["state"] == state for node in nodes or self.nodes)
+
+        await until(is_shown, timeout_s=400, every_s=1)
+
+    async def starts(self, count):
+        await until(lambda: len(self.jobs) >= count, timeout_s=400, every_s=0.5)
+
+    def metrics(self, node):
+        readings = self[node].runtime.readings()
+        return {each.name: each.value for each in readings if each.name.startswith("backup_")}
+
+
+@asynccontextmanager
+async def with_hook_key(folder):
+    async def inline(function, *arguments):
+        return function(*arguments)
+
+    write_hook_keys(folder / "hook.key", [new_hook_key()])
+    with patch("asyncio.to_thread", inline):
+        async with Scheduled(hook_key=folder / "hook.key") as cluster:
+            yield cluster
+
+
+@simulated
+async def test_one_node_makes_the_backup_and_all_report_it_only_when_it_is_complete():
+    async with Scheduled() as cluster:
+        assert cluster.metrics(B) == {}
+        cluster[A].backups.takes_s = 60
+        await cluster.schedule(Plan(BUCKET.destination, verify_days=7))
+        await asyncio.sleep(50)
+        assert cluster.shown(C)["state"] == "pending"
+        assert cluster.metrics(C) == {"backup_age_seconds": inf, "backup_overdue": False}
+
+        await cluster.reaches("ok", task="verification")
+        assert [job.task for _, job in cluster.jobs] == ["backup", "verification"]
+        for node in cluster.nodes:
+            assert cluster.shown(node)["detail"].startswith("backup 1 was completed by node-1")
+            assert 60 <= cluster.metrics(node)["backup_age_seconds"] < 90
+            assert cluster.metrics(node)["backup_unverified"] == 0
+
+
+@simulated
+async def test_another_node_finishes_the_backup_of_a_node_that_was_killed():
+    async with Scheduled() as cluster:
+        cluster[A].backups.takes_s = 1000
+        await cluster.schedule(BUCKET)
+        await cluster.starts(1)
+        await cluster[A].crash()
+        await cluster.reaches("ok", B, C)
+        assert cluster.runners == [A, B]
+        assert cluster.jobs[1][1].sources == [B, C]
+
+
+@simulated
+async def test_a_short_outage_ends_no_run_but_a_long_one_does():
+    async with Scheduled() as cluster:
+        cluster[A].backups.takes_s = 1000
+        await cluster.schedule(BUCKET)
+        await cluster.starts(1)
+        cuts = {frozenset((A, B)), frozenset((A, C))}
+        cluster.network.cut = cuts
+        await asyncio.sleep(ABSENT_S / 2)
+        cluster.network.cut = set()
+        await asyncio.sleep(2 * ABSENT_S)
+        assert cluster.runners == [A]
+
+        cluster.network.cut = cuts
+        await cluster.reaches("ok", B, C)
+        cluster.network.cut = set()
+        await cluster.reaches("ok")
+        await until(lambda: cluster[A].backups.cancelled == 1, timeout_s=10, every_s=1)
+
+
+@simulated
+async def test_a_failed_run_is_reported_and_repeated_on_the_next_node():
+    async with Scheduled() as cluster:
+        cluster[A].backups.error = "no route to the bucket"
+        await cluster.schedule(BUCKET)
+        await cluster.reaches("failed")
+        assert cluster.shown(C)["detail"].endswith("failed on node-1: no route to the bucket")
+        assert cluster.shown(C)["age_s"] is None
+        await cluster.reaches("ok")
+        assert cluster.runners == [A, B]
+
+
+@simulated
+async def test_a_folder_stays_with_its_node_and_the_others_know_that_it_is_overdue():
+    async with Scheduled() as cluster:
+        await cluster.schedule(FOLDER)
+        await cluster.reaches("ok")
+        await cluster[A].crash()
+        for box in cluster.boxes.values():
+            box.clock.ahead_ms = 27 * HOUR_MS
+        await cluster.reaches("overdue", B, C)
+        await asyncio.sleep(60)
+        assert cluster.metrics(B)["backup_overdue"] == 1
+        assert cluster.runners == [A]
+
+        await cluster[A].start()
+        await cluster.reaches("ok")
+        assert cluster.runners == [A, A]
+
+
+@simulated
+async def test_a_run_that_a_restart_has_interrupted_is_repeated():
+    async with Scheduled() as cluster:
+        await cluster.schedule(FOLDER)
+        await cluster.starts(1)
+        await cluster[A].crash()
+        await cluster[A].start()
+        await cluster.reaches("ok")
+        assert cluster.runners == [A, A]
+
+
+@simulated
+async def test_a_machine_that_has_lost_its_folder_does_not_claim_the_backups_in_it():
+    async with Scheduled() as cluster:
+        await cluster.schedule(FOLDER)
+        await cluster.reaches("ok")
+        await cluster[A].crash()
+        cluster[A].backups.has_folder = False
+        cluster[A].backups.error = "the folder is missing"
+        await cluster[A].start()
+        await cluster.reaches("failed")
+        assert cluster.metrics(B)["backup_age_seconds"] == inf
+
+
+@simulated
+async def test_damage_is_reported_until_a_verification_passes():
+    async with Scheduled() as cluster:
+        cluster[A].backups.damage = "1 file is damaged"
+        await cluster.schedule(Plan(FOLDER.destination, A, verify_days=7))
+        await cluster.reaches("failed", task="verification")
+        assert cluster.metrics(C)["backup_unverified"] == 1
+        cluster[A].backups.damage = ""
+        await cluster[B].service.backups.request_run("operator", FOLDER.key)
+        await cluster.reaches("ok", task="verification")
+        assert [job.task for _, job in cluster.jobs] == ["backup", "verification"] * 2
+
+
+@simulated
+async def test_another_destination_starts_without_results_and_removal_ends_its_run():
+    async with Scheduled() as cluster:
+        await cluster.schedule(BUCKET)
+        await cluster.reaches("ok")
+        cluster[A].backups.takes_s = 1000
+        await cluster.schedule(Plan("s3://company/other"))
+        assert cluster.shown(A)["state"] == "pending"
+        await cluster.starts(2)
+        await cluster[C].service.backups.remove("operator", BUCKET_KEY)
+        await until(lambda: cluster[A].backups.cancelled == 1, timeout_s=10, every_s=1)
+        await asyncio.sleep(60)
+        assert cluster.metrics(A) == {}
+        assert len(cluster.jobs) == 2
+
+
+@simulated
+async def test_secrets_are_stored_encrypted_and_outlast_a_rotation_of_the_key(tmp_path):
+    async with with_hook_key(tmp_path) as cluster:
+        await cluster.schedule(BUCKET, "the password")
+        await cluster.reaches("ok")
+        assert b"password" not in cluster[B].runtime.cluster.catalog.lists.cluster[BUCKET_KEY]
+
+        old = (tmp_path / "hook.key").read_bytes().strip()
+        write_hook_keys(tmp_path / "hook.key", [new_hook_key([old])])
+        await cluster[A].service.backups.request_run("operator", BUCKET_KEY)
+        await cluster.starts(2)
+        assert [job.secrets for _, job in cluster.jobs] == ["the password"] * 2
+
+        write_hook_keys(tmp_path / "hook.key", [new_hook_key()])
+        await cluster[A].service.backups.request_run("operator", BUCKET_KEY)
+        await cluster.reaches("failed")
+        assert "cannot decrypt the schedule's secrets" in cluster.shown(B)["detail"]
+
+
+@simulated
+async def test_a_restored_schedule_waits_for_the_takeover(tmp_path):
+    async with with_hook_key(tmp_path) as cluster:
+        writer = cluster[A].runtime.admin.writer
+        backups = cluster[A].service.backups
+        await writer.update("ada", lambda each: restoration.begun(each, restoration.Restoration()))
+        with pytest.raises(KeyRefused):
+            await backups.restore("operator", BUCKET, encrypt_secret("x", [new_hook_key()]))
+        own = (tmp_path / "hook.key").read_bytes().strip()
+        await backups.restore("operator", BUCKET, encrypt_secret("x", [own]))
+        await asyncio.sleep(90)
+        assert cluster.shown(B)["state"] == "held"
+        assert cluster.metrics(B) == {}
+        assert not cluster.jobs
+
+        await writer.update("ada", lambda each: restoration.taken_over(each, 1))
+        await cluster.reaches("ok")
+
+
+@simulated
+async def test_a_timer_is_reported_by_every_node_but_run_by_none():
+    async with Scheduled() as cluster:
+        now_s = cluster[A].clock.wall_ms() // 1000
+        cluster[A].backups.record = BackupSchedule("/backup/git", now_s)
+        await cluster.reaches("pending")
+        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s)
+        await cluster.reaches("ok")
+        cluster[A].backups.record = None  # a new machine has replaced the old one
+        await cluster.reaches("failed")
+        assert list(cluster[B].service.backups.current) == [folder_key(A)]
+        assert not cluster.jobs
+
+
+@simulated
+async def test_below_its_level_nothing_is_stored_and_only_the_timers_node_reports_it():
+    cluster = Scheduled()
+    cluster[C].journal.levels.current = UNAWARE
+    async with cluster:
+        cluster[A].backups.record = BackupSchedule("/backup/git", 1, 1)
+        await cluster.reaches("overdue", A)
+        with pytest.raises(RecordRefused, match="needs cluster level 6"):
+            await cluster.schedule(BUCKET)
+        await asyncio.sleep(20)
+        assert not cluster[A].service.backups.current
+
+
+def completed(at_ms, plan=BUCKET):
+    return Schedule(plan, 0, backup=Results(Run("backup", A, 1, at_ms, at_ms, 1)))
+
+
+@pytest.mark.parametrize(
+    ("every_h", "last_h", "now_h", "is_due"),
+    [
+        (24, 2.6, 26.4, False),
+        (24, 2.6, 26.5, True),
+        (24, 2.4, 2.5, True),
+        (24, 2.6, 500, True),
+        (1, 2.5, 3.4, False),
+        (1, 2.5, 3.5, True),
+        (6, 20.5, 26.4, False),
+        (24, 9000, 3, True),
+    ],
+)
+def test_a_backup_is_due_once_its_time_has_come(every_h, last_h, now_h, is_due):
+    plan = Plan(BUCKET.destination, every_h=every_h, at_minute=150)
+    schedule = completed(MIDNIGHT_MS + int(last_h * HOUR_MS), plan)
+    assert (due(schedule, MIDNIGHT_MS + int(now_h * HOUR_MS)) == "backup") == is_due
+
+
+def test_a_backup_from_the_future_is_not_reported_as_recent():
+    shown = report(completed(MIDNIGHT_MS + DAY_MS), MIDNIGHT_MS, held=False)["backup"]
+    assert shown["state"] == "overdue"
+    assert shown["age_s"] is None
+
+
+@pytest.mark.parametrize(("number", "next_h"), [(0, 2), (7, 24)])
+def test_incomplete_backups_are_not_repeated_until_they_displace_the_others(number, next_h):
+    at_ms = MIDNIGHT_MS + HOUR_MS
+    failed = Run("backup", A, 1, at_ms, at_ms, number, "a large file is lost")
+    schedule = Schedule(BUCKET, 0, backup=Results(None, failed, INCOMPLETE_TRIES))
+    hours = (hour for hour in range(1, 30) if due(schedule, MIDNIGHT_MS + hour * HOUR_MS))
+    assert next(hours) == next_h
