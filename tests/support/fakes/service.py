@@ -132,6 +132,18 @@ class FakeOutposts:
     remove = configure
 
 
+class FakeBackups:
+    """A cluster without a backup schedule."""
+
+    def reports(self):
+        return []
+
+    async def refresh(self, *_):
+        pass
+
+    remove = request_run = refresh
+
+
 class FakeOwners:
     async def rename(self, old, new, *, by):
         return RenameProgress(renamed=True, finished=True)
@@ -188,6 +200,7 @@ class FakeService:
     names = forks = edits = access_log = repeats = status
 
     last_uses = sweeps = status
+    backups = FakeBackups()
     owners = FakeOwners()
     departures = FakeDepartures()
 
