@@ -10,6 +10,7 @@ caller's ``Reporter``. Setup, mirrors and recoveries also use ``Folder``, ``Sour
 """
 
 from node.backup.backup import Run, check_destination, make_backup
+from node.backup.choice import number_at
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
 from node.backup.folder import (
     OWN_NAMES,
@@ -56,6 +57,7 @@ __all__ = [
     "is_url",
     "make_backup",
     "new_secret",
+    "number_at",
     "objects_of",
     "prune_backups",
     "reading",

@@ -14,6 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.backup.choice import number_at
 from node.backup.destination import Destination
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
 from node.backup.identity import CONTINUING, Identity, is_from
@@ -32,6 +33,7 @@ from node.client.records import repository_key
 from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
 from node.client.restoration import record_restoration, restoration_at
+from node.client.times import GivenTime
 from node.protocol.model.ids import RepoId
 
 
@@ -42,6 +44,7 @@ def restoring(
     reporter: Reporter,
     *,
     number: int | None = None,
+    at: GivenTime | None = None,
     only: Sequence[str] = (),
     new_name: str | None = None,
     trust_names: bool = False,
@@ -59,10 +62,14 @@ def restoring(
         raise CommandError(
             f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE
         )
+    if at and number:
+        raise CommandError("--at and --number cannot be used together", Exit.USAGE)
     if accounts and only:
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
     names = tuple(sorted(set(map(repository_key, only))))
     with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
+        if at:
+            number = number_at(folder, at, reporter)
         order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
             raise CommandError(

@@ -5,6 +5,7 @@ from typing import Annotated, Any
 import typer
 
 from node.backup import restoring
+from node.client.times import HELP, given_time
 from node.command.backup.destination import BackupFolder
 from node.command.options import NodeUrl
 from node.command.output import Output
@@ -17,6 +18,9 @@ def restore(
     *,
     number: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")
+    ] = None,
+    at: Annotated[
+        str | None, typer.Option(metavar="TIME", help=f"The last backup by this time, {HELP}.")
     ] = None,
     only: Annotated[
         list[str] | None,
@@ -58,6 +62,7 @@ def restore(
         path,
         output,
         number=number,
+        at=None if at is None else given_time(at),
         only=only or (),
         new_name=as_,
         trust_names=trust_names,

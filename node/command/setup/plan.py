@@ -17,6 +17,7 @@ from node.access.records import RESERVED
 from node.backup import Destination
 from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
+from node.client.times import HELP
 from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
 from node.command.local.init import check_name
@@ -94,6 +95,10 @@ class SetupOptions:
     ] = None
     number: Annotated[
         int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")
+    ] = None
+    at: Annotated[
+        str | None,
+        typer.Option(metavar="TIME", help=f"With --restore: the last backup by this time, {HELP}."),
     ] = None
     store: Annotated[StoreOptions, From(StoreOptions)] = field(default_factory=StoreOptions)
 
@@ -180,6 +185,8 @@ def plan_of(
         raise CommandError("--number needs --restore", Exit.USAGE)
     if given.store.arguments and not given.restore:
         raise CommandError(f"{given.store.arguments[0]} needs --restore", Exit.USAGE)
+    if given.at is not None and not given.restore:
+        raise CommandError("--at needs --restore", Exit.USAGE)
     url = node_url(given.url)
     parts = urlsplit(url)
     if parts.scheme != "https" or parts.path or "@" in given.url:

@@ -14,10 +14,11 @@ from typing import Annotated
 
 import typer
 
-from node.backup import Damaged, Destination, reading, saved_keys
+from node.backup import Damaged, Destination, number_at, reading, saved_keys
 from node.catalog.restoration import Restoration
 from node.client.errors import CommandError, Exit
 from node.client.restoration import record_restoration
+from node.client.times import given_time
 from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
@@ -66,7 +67,7 @@ def setup(
     command again.
     """
     home = MachineNode()
-    plan = _plan(home, given)
+    plan = _plan(home, given, output)
     named = context.obj.home.folder if context.obj.home_is_named else None
     if named and os.path.realpath(named) != os.path.realpath(home.folder):
         raise CommandError(
@@ -115,13 +116,19 @@ def _show_dry_run(checks: list[Check], steps: list[str], output: Output) -> None
     output.result({"checks": [asdict(each) for each in checks], "steps": steps}, "\n".join(lines))
 
 
-def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
+def _plan(home: MachineNode, given: SetupOptions, output: Output) -> Plan | None:
     """For a restore, the machine's earlier node supplies the URL, and the keys unless they are in
     the backup."""
     if given.restore is None or given.join is not None:
         return plan_of(given)
     service.check_root()
     backup = restoring.backups_at(given.restore, given.store)
+    if given.at is not None:
+        if given.number:
+            raise CommandError("--at and --number cannot be used together", Exit.USAGE)
+        time = given_time(given.at)
+        with reading(backup) as saved:
+            given = replace(given, number=number_at(saved, time, output))
     shared = saved_keys(backup, given.number)
     with as_owner_of(home.folder), suppress(CommandError, ValueError):
         settings = former.settings_of(home.folder)

@@ -104,7 +104,9 @@ async def test_a_repository_that_returns_to_its_own_cluster_is_announced_without
     async with site(tmp_path, hook_targets=(TARGET,)) as here, terminal(here, capsys) as shell:
         await fill(here, shell)
         await shell.run(f"backup {backups}")
-        await shell.run(f"restore {backups} --only {WEB} --as acme/copy")
+        copy = f"restore {backups} --only {WEB} --as acme/copy"
+        await shell.run(f"{copy} --at '2000-01-01 12:00'", code=3)
+        assert "this machine's zone" in (await shell.run(f"{copy} --at '2999-01-01 12:00'")).err
         await until(lambda: taken(here, "own"))
         assert taken(here, "own")[0]["data"]["refs"] == []
         assert taken(here, "own")[0]["data"]["refs_left_out"] == 2

@@ -1,9 +1,12 @@
 """The times that ``--at`` takes."""
 
 import time
+from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
+from node.backup.choice import number_at
 from node.client.errors import CommandError
 from node.client.times import given_time
 
@@ -47,3 +50,21 @@ def test_a_time_says_how_it_was_understood(text, reading):
 def test_a_time_that_is_not_one_moment_is_refused(text, said):
     with pytest.raises(CommandError, match=said):
         given_time(text)
+
+
+@pytest.mark.parametrize(
+    ("text", "number", "warns"),
+    [("14:00", 1, False), ("14:59", 1, False), ("15:00", 2, True), ("23:00", 4, False)],
+)
+def test_the_last_backup_by_a_time_is_chosen(text, number, warns):
+    def summaries(damaged):
+        damaged[3] = "it is cut off"
+        hours = {1: 13, 2: 14, 4: 16}
+        return [SimpleNamespace(number=n, at=f"2027-01-05T{hours[n]}:00:00Z") for n in hours]
+
+    folder = Mock(summaries=summaries)
+    reporter = Mock()
+    assert number_at(folder, given_time(f"2027-01-05 {text}"), reporter) == number
+    assert reporter.warning.called is warns
+    with pytest.raises(CommandError, match="the oldest is of 2027-01-05 13:00:00 UTC"):
+        number_at(folder, given_time("2027-01-05 13:59"), reporter)
