@@ -46,5 +46,7 @@ def _certificate(node: ClusterNode) -> bytes:
         closing(connection_to(node.url, REQUEST_TIMEOUT_S, verify=False)) as connection,
     ):
         connection.connect()
-        return ssl.DER_cert_to_PEM_cert(connection.sock.getpeercert(binary_form=True)).encode()
+        if isinstance(connection.sock, ssl.SSLSocket):
+            certificate = connection.sock.getpeercert(binary_form=True)
+            return ssl.DER_cert_to_PEM_cert(certificate).encode() if certificate else b""
     return b""
