@@ -19,7 +19,7 @@ def taken_over(statuses: Statuses) -> list[Check]:
         state = restoration_at(urls[0]) if urls else None
     except (NodeSilent, CommandError):
         return []  # other checks report a node that does not answer, or has no majority
-    if state is None or not state["awaits_takeover"]:
+    if state is None or not state.get("awaits_takeover"):
         return []
     source = f"backup {state['backup']} of {state['backup_at']}" if state["backup"] else "a backup"
     detail = (
