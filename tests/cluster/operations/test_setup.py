@@ -176,10 +176,10 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     advice = f"schedule-backup {backup} --now"
     assert advice in second.run("doctor").out
     backup.with_name("unmounted").rename(backup)
-    assert second.run(*advice.split()).code == 0
     # The machines would share the metrics port.
     settings = (first.folder / "node.toml").read_text().partition("\n")[2]
     (first.folder / "node.toml").write_text(settings)
+    assert second.run(*advice.split()).code == 0
 
     shared = {
         name: (first.folder / name).read_bytes() for name in ("ssh.key", "hook.key", "ca.key")
