@@ -38,6 +38,7 @@ from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
+from api.rest.operations.backups import BackupRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
 from api.rest.operations.health import HealthRoutes
@@ -46,6 +47,7 @@ from api.rest.operations.nodes import NodeRoutes
 from api.rest.operations.recovery import RecoveryRoutes
 from api.rest.operations.rejoin import RejoinRoutes
 from api.rest.operations.repair import RepairRoutes
+from api.rest.operations.restoration import RestorationRoutes
 from api.rest.operations.shared_keys import Exchange, SharedKeyRoutes
 from api.rest.operations.snapshots import SnapshotRoutes
 from api.rest.operations.upgrade import UpgradeRoutes
@@ -155,7 +157,9 @@ def create_app(
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
         SnapshotRoutes(service).router,
+        BackupRoutes(service, config).router,
         BucketRoutes(service).router,
+        RestorationRoutes(service, config).router,
         LinkRoutes(service).router,
         UpgradeRoutes(service, config).router,
     ]

@@ -10,7 +10,9 @@ from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
+from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
+from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
@@ -69,10 +71,12 @@ class Service:
     forks: Forks
     sweeps: Sweeps
     snapshots: NodeSnapshots
+    restorations: Restorations
     edits: AccessEdits
     departures: Departures
     access_log: AccessLogReader
     hooks: HookService
+    backups: BackupSchedules
     sign_ins: SignIns
     overview: NodeOverview
     nodes: NodeService

@@ -14,6 +14,8 @@ from itertools import islice
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.backup.choice import number_at
+from node.backup.destination import Destination
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
 from node.backup.identity import CONTINUING, Identity, is_from
 from node.backup.notes import Notes
@@ -21,23 +23,28 @@ from node.backup.owners import Owners
 from node.backup.rebuild import Rebuild, is_system
 from node.backup.report import Order, Report
 from node.backup.rights import Rights
+from node.backup.schedule import restore_schedule
 from node.backup.source import Source
+from node.catalog.restoration import Restoration
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.records import repository_key
 from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
+from node.client.restoration import record_restoration, restoration_at
+from node.client.times import GivenTime
 from node.protocol.model.ids import RepoId
 
 
 @contextmanager
 def restoring(
     url: str,
-    path: Path,
+    path: Path | Destination,
     reporter: Reporter,
     *,
     number: int | None = None,
+    at: GivenTime | None = None,
     only: Sequence[str] = (),
     new_name: str | None = None,
     trust_names: bool = False,
@@ -55,14 +62,18 @@ def restoring(
         raise CommandError(
             f"{ACCESS_REPOSITORY} is reserved: choose another name for --as", Exit.USAGE
         )
+    if at and number:
+        raise CommandError("--at and --number cannot be used together", Exit.USAGE)
     if accounts and only:
         raise CommandError("--accounts restores no repository: omit --only", Exit.USAGE)
     names = tuple(sorted(set(map(repository_key, only))))
     with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
+        if at:
+            number = number_at(folder, at, reporter)
         order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
             raise CommandError(
-                f"{path} has no backup {number}; see: gitquorum backup verify {folder.quoted}",
+                f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
         run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)
@@ -123,6 +134,8 @@ class Run:
         if nowhere and not resumed:
             raise self._absent(order, min(nowhere), rights.owners)
 
+        if not order.only:
+            self._await_takeover(order.number, backup, rights)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
         trust_names = order.trust_names or rights.is_new
@@ -131,9 +144,25 @@ class Run:
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
+            state = self.report.restoration
+            if state and state["awaits_takeover"] and state["cluster_id"] == backup.cluster_id:
+                self.report.left_out += restore_schedule(self._source.url, self._folder, backup)
             self._compare_accounts(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
+
+    def _await_takeover(self, number: int, backup: Backup, rights: Rights) -> None:
+        """Holds a new cluster back before anything is restored to it, because this may be a
+        rehearsal."""
+        url = self._source.url
+        if rights.replaces_another:
+            restoration = Restoration(backup.cluster_id, number, backup.at)
+            if not record_restoration(url, restoration):
+                self._reporter.warning(
+                    "this cluster is too old to record the restore; if it shares lfs_store with "
+                    "the original cluster, never run: gitquorum lfs prune --yes"
+                )
+        self.report.restoration = restoration_at(url)
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
         """Finishes the same request from the earlier backups that it began with. Returns their

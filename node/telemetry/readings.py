@@ -6,9 +6,11 @@ adapters.
 """
 
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
+from math import inf
 from typing import TypeVar
 
+from node.answers.backups import ScheduledBackup
 from node.common import logs
 from node.common.counts import Histogram, Load
 from node.config import Config
@@ -17,6 +19,7 @@ from node.facade import Service
 from node.hooks.sender import Sender
 from node.maintenance.housekeeping.usage import Usage
 from node.membership.membership import Membership
+from node.peers.catalog import Catalog
 from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
 from node.replica.alarms import Alarms
@@ -25,6 +28,7 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.backups.report import oldest_age_s
 from node.service.cluster.readiness import NodeReadiness, SshState
 from node.service.cluster.status import DataStatus
 from node.telemetry.text import Reading
@@ -61,10 +65,13 @@ def of_state(
     )
     if cause := readiness.degradation.cause:
         yield Reading("degraded", 1, (cause.value,))
-    yield Reading("behind_seconds", readiness.behind_s)
-    yield Reading("doubt_seconds", replicas.doubt_s)
+    if ready:
+        yield Reading("behind_seconds", readiness.behind_s)
+    if ready or replicas.doubt_s:
+        yield Reading("doubt_seconds", replicas.doubt_s)
     yield Reading("clock_seconds", time.time())
-    yield Reading("clock_skew_seconds", env.clock.skew_s)
+    if env.clock.bounds().known:
+        yield Reading("clock_skew_seconds", env.clock.skew_s)
 
 
 def of_credentials(access: Access, certificate: ServerCertificate | None) -> Iterator[Reading]:
@@ -120,10 +127,13 @@ def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
             yield from each("repository_bytes", sizes.largest)
 
 
-def of_moves(transfers: Transfers) -> Iterator[Reading]:
-    yield Reading("under_replicated", transfers.progress.under_replicated)
-    yield Reading("read_replicas", transfers.progress.read_replicas)
-    yield Reading("moves_pending", sum(transfers.progress.incoming.values()))
+def of_moves(transfers: Transfers, catalog: Catalog) -> Iterator[Reading]:
+    """A cluster without lists does not place repositories, so it has nothing to count."""
+    progress = transfers.progress
+    if progress.version or (catalog.loaded and not catalog.enabled):
+        yield Reading("under_replicated", progress.under_replicated)
+        yield Reading("read_replicas", progress.read_replicas)
+        yield Reading("moves_pending", sum(progress.incoming.values()))
     yield Reading("handovers_total", transfers.handovers)
     yield Reading("moved_bytes_total", transfers.received_bytes)
 
@@ -138,7 +148,23 @@ def of_outposts(outposts: OutpostView, now_ms: int) -> Iterator[Reading]:
 
 def of_hooks(hooks: Sender) -> Iterator[Reading]:
     yield from each("hook_events_total", hooks.delivery.results)
-    yield Reading("hook_oldest_seconds", hooks.oldest_s())
+    if (oldest_s := hooks.oldest_s()) is not None:
+        yield Reading("hook_oldest_seconds", oldest_s)
+
+
+def of_backups(reports: Sequence[ScheduledBackup]) -> Iterator[Reading]:
+    """A schedule that waits for a takeover is neither good nor overdue."""
+    active = [each for each in reports if each["backup"]["state"] != "held"]
+    if not active:
+        return
+    age_s = oldest_age_s(active)
+    yield Reading("backup_age_seconds", inf if age_s is None else age_s)
+    yield Reading("backup_overdue", any(each["backup"]["state"] == "overdue" for each in active))
+    states = {each["verification"]["state"] for each in active} - {"off"}
+    if states & {"failed", "overdue"}:
+        yield Reading("backup_unverified", 1)
+    elif states and "pending" not in states:
+        yield Reading("backup_unverified", 0)
 
 
 def each(name: str, values: Mapping[Labels, float | Histogram]) -> Iterator[Reading]:

@@ -22,6 +22,8 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
+    backups,
+    certificates,
     clocks,
     disks,
     dns,
@@ -36,6 +38,7 @@ from node.command.doctor import (
     outposts,
     rates,
     recovery,
+    restoration,
     rotation,
     running,
     settings,
@@ -247,9 +250,11 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
         found.append(Check("repositories", "note", detail, "gitquorum doctor --all"))
 
     # These must not block recovery advice.
+    found += certificates.same_authority(statuses)
+    found += restoration.taken_over(statuses)
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)
-    found += machine.nightly_backups(statuses)
+    found += backups.scheduled_backups(statuses)
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)

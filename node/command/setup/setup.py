@@ -14,8 +14,11 @@ from typing import Annotated
 
 import typer
 
-from node.backup import Damaged, reading, saved_keys
+from node.backup import Damaged, Destination, number_at, reading, saved_keys
+from node.catalog.restoration import Restoration
 from node.client.errors import CommandError, Exit
+from node.client.restoration import record_restoration
+from node.client.times import given_time
 from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
 from node.command.doctor.check import Check
@@ -64,7 +67,7 @@ def setup(
     command again.
     """
     home = MachineNode()
-    plan = _plan(home, given)
+    plan = _plan(home, given, output)
     named = context.obj.home.folder if context.obj.home_is_named else None
     if named and os.path.realpath(named) != os.path.realpath(home.folder):
         raise CommandError(
@@ -113,19 +116,26 @@ def _show_dry_run(checks: list[Check], steps: list[str], output: Output) -> None
     output.result({"checks": [asdict(each) for each in checks], "steps": steps}, "\n".join(lines))
 
 
-def _plan(home: MachineNode, given: SetupOptions) -> Plan | None:
+def _plan(home: MachineNode, given: SetupOptions, output: Output) -> Plan | None:
     """For a restore, the machine's earlier node supplies the URL, and the keys unless they are in
     the backup."""
     if given.restore is None or given.join is not None:
         return plan_of(given)
     service.check_root()
-    shared = saved_keys(given.restore)
+    backup = restoring.backups_at(given.restore, given.store)
+    if given.at is not None:
+        if given.number:
+            raise CommandError("--at and --number cannot be used together", Exit.USAGE)
+        time = given_time(given.at)
+        with reading(backup) as saved:
+            given = replace(given, number=number_at(saved, time, output))
+    shared = saved_keys(backup, given.number)
     with as_owner_of(home.folder), suppress(CommandError, ValueError):
         settings = former.settings_of(home.folder)
         if settings:
             given = replace(given, url=given.url or folder.own_node(settings.parent).url)
             shared = shared or shared_by(settings)
-    return plan_of(given, shared)
+    return plan_of(given, shared, backup)
 
 
 def _starts_over(home: MachineNode, plan: Plan) -> bool:
@@ -158,11 +168,11 @@ def _given_up(place: Path) -> list[str]:
     return steps
 
 
-def _lost_since(backup: Path, number: int | None, *, with_keys: bool) -> list[str]:
+def _lost_since(backup: Destination, number: int | None, *, with_keys: bool) -> list[str]:
     with reading(backup) as saved:
         advice = (
             "choose another with --number, as this lists them: "
-            f"gitquorum backup verify {saved.quoted}"
+            f"gitquorum backup list {saved.quoted}"
         )
         if number and number not in saved.numbers():
             raise CommandError(f"{backup} has no backup {number}; {advice}", Exit.NOT_FOUND)
@@ -279,7 +289,8 @@ def _run(
     restores = "--restore" in record.arguments
     failure = None
     if restores and not record.finished:
-        failure = restoring.restore_backup(node, record)
+        record_restoration(node.url, Restoration(with_settings=True))
+        failure = restoring.restore_backup(node, record, plan)
 
     if other := home.other_login:
         notes.append(

@@ -13,11 +13,11 @@ import pytest
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from node.access.rules import Credential
+from node.catalog.restoration import Restoration
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.lfs import in_bucket
-from node.storage.lfs import bucket as s3
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, stream
@@ -66,11 +66,10 @@ async def test_an_upload_is_refused_if_the_bucket_did_not_store_it(
     cluster: InProcessCluster, server: Bucket, monkeypatch: pytest.MonkeyPatch, fault: str
 ) -> None:
     if fault == "slow":
-        monkeypatch.setattr(s3, "SILENCE_S", 0.5)
+        monkeypatch.setattr("node.storage.s3.client.SILENCE_S", 0.5)
         server.slow_s = 60.0
     bucket = cluster[A].runtime.adapters.bucket
     await bucket.close()
-    bucket._session = None
     server.fault = fault
     with pytest.raises(BucketFailed):
         await upload(cluster, A, LOGO)
@@ -112,7 +111,7 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
 async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
     cluster, server, monkeypatch
 ):
-    monkeypatch.setattr(s3, "RETRY_PAUSES_S", (0, 0))
+    monkeypatch.setattr(cluster[A].runtime.adapters.bucket._client, "_pauses_s", (0, 0))
     await upload(cluster, A, b"logo")
     service = cluster[A].service
     config = cluster.config(A)
@@ -276,6 +275,21 @@ async def test_only_old_unreferenced_files_are_pruned(
         0,
     ]
     assert await download(cluster, A, b"logo", fork) == b"logo"
+
+
+async def test_a_restored_cluster_deletes_no_file_until_it_has_taken_over(
+    cluster: InProcessCluster,
+) -> None:
+    prefix = file_of(b"logo").sha256[:2]
+    for _ in range(2):  # the first upload is then unreferenced, like a file of another cluster
+        await upload(cluster, A, b"logo")
+    await cluster[A].service.restorations.begin(Restoration(), by=Credential())
+    for node in cluster.nodes:
+        await cluster.read(node)
+    with pytest.raises(FileRefused, match="gitquorum take-over"):
+        await cluster[B].service.bucket.prune(prefix, delete=True)
+    await cluster[A].service.restorations.take_over(by=Credential())
+    assert len(await cluster[B].service.bucket.prune(prefix, delete=True)) == 1
 
 
 async def test_recent_files_are_not_pruned_even_if_the_node_clock_is_ahead(
