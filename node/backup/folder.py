@@ -310,10 +310,10 @@ class Folder:
     def summaries(self, damaged: dict[int, Damaged] | None = None) -> list[Summary]:
         """Returns the backups that can be read, oldest first. The others go to ``damaged``."""
         found = []
-        with ThreadPoolExecutor(READS_AT_ONCE) as threads:
+        threads = ThreadPoolExecutor(READS_AT_ONCE)
+        try:
             reads = {
-                number: threads.submit(self.manifest, backup_file(number))
-                for number in self.numbers()
+                each: threads.submit(self.manifest, backup_file(each)) for each in self.numbers()
             }
             for number in list(reads):
                 try:
@@ -321,6 +321,8 @@ class Folder:
                 except Damaged as error:
                     if damaged is not None and number in self.numbers():
                         damaged[number] = error
+        finally:
+            threads.shutdown(cancel_futures=True)
         return found
 
     def _summary(self, number: int, manifest: Backup) -> Summary:

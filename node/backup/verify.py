@@ -5,6 +5,7 @@ The nodes' public keys also come from the folder. So unless that is encrypted, t
 accidental damage. To detect forgery, compare ``keys`` with the cluster's keys.
 """
 
+import shutil
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -62,7 +63,7 @@ def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
         check = _Verification(folder, Progress(reporter))
         check.all_files()
         backups = [shown for number in numbers if (shown := check.one_backup(number))]
-        check.last_backup(numbers[-1])
+        check.last_backup(numbers[-1], reporter)
         pruned = set(numbers) - set(folder.numbers())
     if pruned == set(numbers):
         raise CommandError(
@@ -133,7 +134,7 @@ class _Verification:
             keys=backup.signers.keys,
         )
 
-    def last_backup(self, number: int) -> None:
+    def last_backup(self, number: int, reporter: Reporter) -> None:
         """Checks ``keys.json``, which belongs to the last backup, and reads that backup's accounts
         with git. A file with the right checksum is the same in every backup."""
         folder = self._folder
@@ -149,6 +150,9 @@ class _Verification:
 
         saved = backup.repositories.get(ACCESS_REPOSITORY.key)
         if saved is None or self._needs.get(f"{ACCESS_REPOSITORY.key} {saved.snapshot}"):
+            return
+        if not shutil.which("git"):
+            reporter.warning("git is missing, so only the checksums of the accounts were checked")
             return
         try:
             register = saved_value(folder, ACCESS_REPOSITORY.key, saved, backup.signers)

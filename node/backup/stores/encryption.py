@@ -64,8 +64,8 @@ class Encrypted(Plain):
     def __init__(self, secret: str) -> None:
         self._identity = pyrage.x25519.Identity.from_str(secret)
         self._recipient = self._identity.to_public()
-        self._name_key = self._derived(b"gitquorum backup names")
-        self._record_key = self._derived(b"gitquorum backup records")
+        self._name_key = self._derived(b"gitquorum-backup/names")
+        self._record_key = self._derived(b"gitquorum-backup/records")
 
     def _derived(self, purpose: bytes) -> bytes:
         return HKDF(SHA256(), 32, salt=None, info=purpose).derive(str(self._identity).encode())

@@ -42,7 +42,12 @@ def make(
     """Back up a running cluster. Copies only data that is not yet in the folder.
     The word "make" is optional."""
     keys = keys_at(home, url) if with_keys else None
-    directory = Destination.of(path).path
+    destination = Destination.of(path)
+    directory = destination.path
+    if keys and not (directory or destination.secret):
+        output.warning(
+            "the keys are not encrypted: whoever can read the bucket can pose as the cluster"
+        )
     with as_backup_owner(home, directory) if directory else nullcontext():
         backup(url, path, keep, output, keys, periods=periods)
     if directory:

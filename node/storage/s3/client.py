@@ -38,6 +38,7 @@ _TRANSIENT_CODES = ("RequestTimeout", "ConditionalRequestConflict", "InternalErr
 """These come with the statuses 400 and 409, or with 200 at the end of a multipart upload."""
 _NOTHING = sha256().hexdigest()
 _ADVICE = {
+    "NotImplemented": "the server lacks a feature, such as conditional writes",
     "RequestTimeTooSkewed": "this machine's clock is wrong",
     "SignatureDoesNotMatch": "the secret key does not belong to the access key",
 }
