@@ -97,8 +97,8 @@ test-tx-show: setup ## whether tx show names the cause of slow pushes
 test-uploads: setup ## uploads of large files while nodes die and lose disks; ARGS=--bucket
 	$(PY) -m tests.longruns.nemesis.standalone.uploads $(ARGS)
 
-test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs with a SeaweedFS bucket (micromamba)
-	$(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed
+test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs and backups with a SeaweedFS bucket (micromamba)
+	PATH="$(CURDIR)/.venv/seaweedfs/bin:$$PATH" $(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed
 
 test-site-loss: setup .venv/seaweedfs/bin/weed ## lose all hosts, and restore them from a SeaweedFS bucket (Docker, micromamba)
 	$(PY) -m tests.longruns.site_loss --weed $(CURDIR)/.venv/seaweedfs/bin/weed
@@ -176,7 +176,7 @@ browser: system
 CONDA = micromamba create --quiet --yes --channel conda-forge --prefix $(CURDIR)/.venv
 
 .venv/seaweedfs/bin/weed: | .venv/.installed
-	$(CONDA)/seaweedfs seaweedfs
+	$(CONDA)/seaweedfs seaweedfs age rclone
 
 .venv/proxies/bin/traefik: | .venv/.installed
 	$(CONDA)/proxies nginx traefik

@@ -1,9 +1,8 @@
-"""``python -m tests.longruns.seaweedfs [--weed PATH]``: runs the real git-lfs against three nodes
-with a SeaweedFS bucket.
+"""``python -m tests.longruns.seaweedfs [--weed PATH]``: runs the real git-lfs against three
+nodes with a SeaweedFS bucket, and then backs them up into it.
 
-SeaweedFS (conda-forge: ``seaweedfs``) verifies signatures, unlike the mock, but ignores checksums.
-It runs on loopback ports, without telemetry. ``make test-seaweedfs`` installs it, and runs this
-script.
+SeaweedFS verifies signatures, unlike the mock. The stock ``age``, from ``PATH``, creates the
+backups' secret and decrypts them. ``make test-seaweedfs`` installs both, and runs this script.
 """
 
 import argparse
@@ -13,90 +12,31 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator
-from contextlib import ExitStack, closing, contextmanager
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing
 from pathlib import Path
 
-from botocore.session import Session
-
-from node.command.local.sockets import connects, free_ports
 from tests.support.cluster.harness import NODES, Cluster, Work
 from tests.support.cluster.lfs import cloned, track
+from tests.support.cluster.seaweedfs import (
+    KEY,
+    SECRET,
+    client_of,
+    endpoint_of,
+    environment_of,
+    new_ports,
+    seaweedfs,
+)
 from tests.support.waiting import wait
 
 FILES = 111
-KEY = "gitquorum"
-SECRET = "only-for-this-test"
-
-
-@contextmanager
-def seaweedfs(
-    weed: str, folder: Path, ports: dict[str, int], secret: str, address: str = "127.0.0.1"
-) -> Iterator[None]:
-    """The S3 port listens at ``address``."""
-    identity = {
-        "name": KEY,
-        "credentials": [{"accessKey": KEY, "secretKey": secret}],
-        "actions": ["Admin"],
-    }
-    (folder / "s3.json").write_text(json.dumps({"identities": [identity]}))
-    command = [
-        *(
-            weed,
-            "server",
-            f"-dir={folder}",
-            "-ip=127.0.0.1",
-            "-ip.bind=127.0.0.1",
-            "-master.telemetry=false",
-        ),
-        *(
-            "-master.volumeSizeLimitMB=64",
-            "-volume.max=20",
-            "-s3",
-            "-s3.config=s3.json",
-            f"-s3.ip.bind={address}",
-            "-s3.port.iceberg=0",
-        ),
-        *(f"-{part}.localSocket={folder}/{part}.sock" for part in ("filer", "s3")),
-        *(f"-{name}={port}" for name, port in ports.items()),
-    ]
-    env = {"PATH": os.environ["PATH"], "HOME": str(folder), "TMPDIR": str(folder)}
-    with (
-        (folder / "log").open("wb") as log,
-        subprocess.Popen(command, cwd=folder, env=env, stdout=log, stderr=log) as server,
-    ):
-        try:
-            wait(
-                lambda: connects(address, ports["s3.port"]) or server.poll() is not None,
-                120,
-                "SeaweedFS serves",
-                0.5,
-            )
-            assert server.poll() is None, (folder / "log").read_text()[-2000:]
-            yield
-        finally:
-            server.kill()
-
-
-def new_ports() -> dict[str, int]:
-    names = [
-        f"{part}.port{kind}"
-        for part in ("master", "volume", "filer", "s3")
-        for kind in ("", ".grpc")
-    ]
-    return dict(zip(names, free_ports(len(names)), strict=True))
-
-
-def client_of(url: str):
-    return Session().create_client(
-        "s3", "us-east-1", endpoint_url=url, aws_access_key_id=KEY, aws_secret_access_key=SECRET
-    )
 
 
 def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
     ports = new_ports()
-    url = f"http://127.0.0.1:{ports['s3.port']}"
+    url = endpoint_of(ports)
     server.enter_context(seaweedfs(weed, folder, ports, SECRET))
-    s3 = client_of(url)
+    s3 = client_of(endpoint_of(ports))
     s3.create_bucket(Bucket="files")
     given = {"STORE": "s3://files/team", "ENDPOINT": url, "ACCESS_KEY": KEY, "SECRET_KEY": SECRET}
     settings = {f"GITQUORUM_LFS_{name}": value for name, value in given.items()}
@@ -123,6 +63,7 @@ def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
         copy = cloned(cluster.url(3, name), folder / "copy")
         assert {path.stem: path.read_bytes() for path in copy.path.glob("*.psd")} == files
         yield f"{FILES} files pushed, one deleted from the bucket and pushed again, all cloned"
+        yield from check_backups(cluster, name, files, ports)
         server.close()
         server.enter_context(seaweedfs(weed, folder, ports, "another-secret"))
         wait(
@@ -136,6 +77,49 @@ def check(weed: str, folder: Path, server: ExitStack) -> Iterator[str]:
             checks
         )
         yield f"key revoked; doctor reports a problem: {problems()[0]}"
+
+
+def check_backups(
+    cluster: Cluster, name: str, files: dict[str, bytes], ports: dict[str, int]
+) -> Iterator[str]:
+    s3 = client_of(endpoint_of(ports))
+    s3.create_bucket(Bucket="backups")
+    secret = cluster.folder / "secret"
+    subprocess.run(["age-keygen", "-o", secret], check=True, capture_output=True)
+    where = "s3://backups/git", "--secret-file", str(secret)
+
+    def run(*words: str, ok: bool = True, **variables: str):
+        return cluster.cli(*words, ok=ok, env=environment_of(ports) | variables, timeout_s=300)
+
+    def decrypted(key: str) -> bytes:
+        stored = s3.get_object(Bucket="backups", Key=key)["Body"].read()
+        command = ["age", "--decrypt", "--identity", secret]
+        return subprocess.run(command, input=stored, check=True, capture_output=True).stdout
+
+    with ThreadPoolExecutor() as threads:
+        list(threads.map(lambda node: run("backup", *where, "--node", str(node)), NODES))
+    assert len(run("backup", "list", *where, "--json").json()["backups"]) == len(NODES)
+    assert run("backup", "prune", *where, "--keep", "1", "--json").json()["kept"] == [len(NODES)]
+    run("backup", "verify", *where)
+    yield "three first backups at once got three numbers; after pruning, the last one is sound"
+
+    objects = s3.list_objects_v2(Bucket="backups")["Contents"]
+    largest = max(objects, key=lambda each: each["Size"])
+    assert decrypted(largest["Key"]) == files["file-0"]
+    manifest = decrypted("git/backups/000003.json.age").partition(b"\n")[2]
+    assert json.loads(manifest)["format"] == 5
+    yield "the stock age decrypts a manifest, and a large file that was uploaded in parts"
+
+    run("restore", *where, "--only", name, "--as", f"{name}-restored")
+    copy = cloned(cluster.url(1, f"{name}-restored"), cluster.folder / "restored")
+    assert {path.stem: path.read_bytes() for path in copy.path.glob("*.psd")} == files
+    yield f"restored with all {len(files)} large files"
+
+    refused = run("backup", *where, ok=False, AWS_SECRET_ACCESS_KEY="another-secret")
+    assert "403 SignatureDoesNotMatch" in refused.err, refused
+    missing = run("backup", "s3://typo/git", *where[1:], ok=False)
+    assert missing.code == 3, missing
+    yield f"refused with: {refused.err.strip()}; and with: {missing.err.strip()}"
 
 
 def main() -> None:

@@ -22,6 +22,7 @@ from tests.longruns.accidents.shortcuts import shortcuts
 from tests.stateful.disks import DiskSimulation
 from tests.stateful.interleaving import interleaved
 from tests.stateful.limits import SETTINGS, small_limits
+from tests.support.backup_bucket import SECRET, backup_bucket
 
 NODES = ("node-1", "node-2", "node-3")
 SETTLE_S = 3.0
@@ -51,20 +52,24 @@ def new_cluster():
         tempfile.TemporaryDirectory(prefix="stateful-", dir=IN_MEMORY) as folder,
         shortcuts(SETTINGS),
         small_limits(),
+        backup_bucket() as bucket,
         # This cache would outlive the cluster, and seeded keys recur.
         patch.object(KeyMemory, "check", lambda *_: None),
         DiskSimulation(Home(Path(folder) / "cluster")).running() as simulation,
     ):
-        yield Cluster(simulation)
+        yield Cluster(simulation, bucket)
 
 
 class Cluster(Deployment):
     """At most one node is stopped, and at most one has a wrong clock."""
 
-    def __init__(self, simulation):
+    def __init__(self, simulation, bucket):
         super().__init__(simulation.home)
         self.folder = simulation.home.folder.parent
         """The folder that holds the cluster's own folder and the backups."""
+        self.bucket = bucket
+        self.encrypted = set()
+        """The folders and buckets whose commands get the secret."""
         self.stopped = self.skewed = ""
         self._simulation = simulation
         self.token = ""
@@ -109,6 +114,13 @@ class Cluster(Deployment):
     def reliable(self):
         """The running nodes whose clocks are right."""
         return [node for node in self.serving if node != self.skewed]
+
+    def run(self, *arguments):
+        words = list(map(str, arguments))
+        if self.encrypted.intersection(words) and "--secret-file" not in words:
+            (self.folder / "secret").write_text(SECRET)
+            words += ["--secret-file", self.folder / "secret"]
+        return super().run(*words)
 
     def operate(self, *arguments):
         """Runs a command.

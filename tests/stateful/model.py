@@ -135,6 +135,8 @@ class Backups:
 
     folder: int = 1
     """The number of the folder that backups are written to."""
+    store: str = "folder"
+    """One of ``STORES`` in ``rules/backups.py``."""
     saved: dict[int, Model] = field(default_factory=dict)
     """The backups in that folder, by number."""
     lost: set[int] = field(default_factory=set)

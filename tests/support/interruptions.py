@@ -1,8 +1,8 @@
 """Kills a command at each of its steps, within the test's process.
 
-A step is a change to a file, the start of a process, or a write request. The chosen step and all
-later steps raise ``Killed``, so the command's own cleanup has no effect, as after SIGKILL. Only the
-calling thread is affected, and not the simulated nodes whose event loop it runs.
+A step is a change to a file or a bucket, the start of a process, or a write request. The chosen
+step and all later steps raise ``Killed``, so the command's own cleanup has no effect, as after
+SIGKILL. Only the calling thread is affected, and not the simulated nodes whose event loop it runs.
 """
 
 import asyncio
@@ -12,11 +12,14 @@ import subprocess
 import threading
 from contextlib import ExitStack, contextmanager
 from http.client import HTTPConnection
+from pkgutil import resolve_name
 from unittest.mock import patch
 
 from node.command.output import Output
 
 _FILE_CALLS = ("mkdir", "rmdir", "unlink", "rename", "replace", "chmod", "fdopen")
+_BUCKET = "node.backup.stores.bucket"
+_BUCKET_CALLS = ("_Upload.finish", "BucketStore.overwrite", "BucketStore.delete")
 
 
 class Killed(BaseException):
@@ -71,6 +74,10 @@ def _dying(step, files, processes):
     with ExitStack() as stack:
         for name in _FILE_CALLS if files else ():
             stack.enter_context(patch.object(os, name, guarded(getattr(os, name))))
+        for name in _BUCKET_CALLS if files else ():
+            stack.enter_context(
+                patch(f"{_BUCKET}.{name}", guarded(resolve_name(f"{_BUCKET}.{name}")))
+            )
         start = guarded(subprocess.Popen._execute_child, lambda *_: processes)
         stack.enter_context(patch.object(subprocess.Popen, "_execute_child", start))
         request = guarded(HTTPConnection.putrequest, lambda _, method, *rest: method != "GET")

@@ -21,6 +21,7 @@ from node.command.machine_node import as_owner_of
 from node.command.setup import service, summary, waiting
 from node.common.platform.operator_files import SAVED
 from node.protocol.model.object_format import ObjectFormat
+from tests.support.backup_bucket import backup_bucket
 from tests.support.cluster.harness import git
 from tests.support.cluster.service_machine import UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
@@ -206,6 +207,31 @@ def test_a_machine_is_rescued_renamed_backed_up_restored_and_uninstalled(machine
     assert left == [False, False, True]
     assert second.run("uninstall", "--yes", "--purge", "--force").code == 0
     assert not second.folder.exists()
+
+
+@pytest.mark.long
+def test_an_empty_machine_is_restored_from_a_bucket_and_the_one_secret(machines) -> None:
+    first, second, *_ = machines
+    secret = str(second.home / "secret")
+    assert first.run("setup", "--url", first.url, "--admin", "ada").code == 0
+    assert first.run("repo", "create", "ada/web").code == 0
+    assert second.run("backup", "new-secret", secret).code == 0
+    with backup_bucket() as server:
+        where = "s3://files/git", "--secret-file", secret
+        saved = first.run("backup", *where, "--with-keys", **server.environment)
+        assert saved.code == 0, saved.err
+        host_key = (first.folder / "ssh.key").read_bytes()
+        first.kill()
+        before = dict(server.objects)
+        setup = "setup", "--url", second.url, "--restore"
+        assert second.run(*setup, "gs://files/git").code == 2
+        assert second.run(*setup, "s3://files/git", **server.environment).code == 2
+        restored = second.run(*setup, *where, **server.environment)
+        assert restored.code == 0, restored.err
+        assert server.objects == before
+    assert second.run("repo", "show", "ada/web").code == 0
+    assert (second.folder / "ssh.key").read_bytes() == host_key
+    assert second.run("setup").code == 0
 
 
 @pytest.mark.long

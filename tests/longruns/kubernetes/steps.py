@@ -16,8 +16,8 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from node import __version__
-from tests.longruns import seaweedfs
 from tests.longruns.kubernetes.pushers import Pushers
+from tests.support.cluster import seaweedfs
 from tests.support.cluster.harness import run
 from tests.support.waiting import wait
 

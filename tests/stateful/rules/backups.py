@@ -5,11 +5,14 @@ import re
 import shlex
 from copy import deepcopy
 
+from node.backup.concurrency import TOMBSTONE
 from tests.longruns.accidents.deployment import Violation
+from tests.stateful.model import Backups
 from tests.stateful.rules import refs, repositories, rule, situation
 from tests.stateful.scenario import NoEffect, require
 from tests.support.interruptions import killed_before
 
+STORES = ("folder", "encrypted folder", "bucket")
 REMOVED = situation("an old backup is removed")
 PROTECTED = situation("an old backup is kept, because it has the only copy")
 
@@ -23,6 +26,17 @@ def back_up(s, keep=None):
         f"the backup failed: {result.err}",
     )
     return result
+
+
+@rule(2)
+def change_store(s, store=None):
+    """Starts new backups elsewhere, and forgets the old ones."""
+    if s.model.unfinished:
+        raise NoEffect
+    store = store or s.pick(each for each in STORES if each != s.backups.store)
+    s.backups = Backups(s.backups.folder + 1, store)
+    s.cluster.bucket.objects.clear()
+    s.cluster.record(f"backups now go to a new {store}")
 
 
 @rule(2)
@@ -60,7 +74,7 @@ def interrupt_backup(s):
         f"{' '.join(command)} --keep 1 "
         f"{'was killed before' if was_killed else 'ended before'} step {step}"
     )
-    _follow_folder(s)
+    follow_folder(s)
     if not was_killed:
         raise NoEffect
 
@@ -69,6 +83,8 @@ def interrupt_backup(s):
 def fill_backup_disk(s):
     """Old backups hold an erased repository.
     When the disk is full, the operator can still make room."""
+    if s.backups.store == "bucket":
+        change_store(s)
     s.attempt(refs.push_large_file)
     back_up(s, 30)
     repositories.delete_permanently(s)
@@ -89,7 +105,11 @@ def fill_backup_disk(s):
 
 
 def folder_of(s):
-    return s.cluster.folder / f"backups-{s.backups.folder}"
+    name = f"backups-{s.backups.folder}"
+    folder = f"s3://files/{name}" if s.backups.store == "bucket" else s.cluster.folder / name
+    if s.backups.store != "folder":
+        s.cluster.encrypted.add(str(folder))
+    return folder
 
 
 def printed_commands(text):
@@ -120,7 +140,7 @@ def note_recovered(s):
 
 def _run(s, *arguments, keep=None):
     result = s.cluster.operate(*arguments)
-    _follow_folder(s)
+    follow_folder(s)
     if keep and not result.code and len(s.backups.saved) > keep:
         require(
             s.backups.cluster_replaced or s.backups.restore_interrupted,
@@ -130,10 +150,14 @@ def _run(s, *arguments, keep=None):
     return result
 
 
-def _follow_folder(s):
+def follow_folder(s):
     """Updates the model to the backups that the folder has now, and checks what was removed."""
     backups = s.backups
-    numbers = {int(file.stem) for file in folder_of(s).glob("backups/*.json")}
+    numbers = {
+        int(found[1])
+        for name, size in _files(s).items()
+        if (found := re.search(r"/backups/(\d+)\.json", name)) and size != len(TOMBSTONE)
+    }
     note_recovered(s)
     for number in numbers - backups.saved.keys():
         saved = backups.saved[number] = deepcopy(s.model)
@@ -159,4 +183,8 @@ def _follow_folder(s):
 
 
 def _files(s):
-    return {file: file.stat().st_size for file in folder_of(s).rglob("*") if file.is_file()}
+    if s.backups.store == "bucket":
+        prefix = f"/files/backups-{s.backups.folder}/"
+        objects = s.cluster.bucket.objects.items()
+        return {path: len(content) for path, content in objects if path.startswith(prefix)}
+    return {str(file): file.stat().st_size for file in folder_of(s).rglob("*") if file.is_file()}

@@ -55,7 +55,7 @@ def lose_all_disks(s):
         require(_awaits_takeover(s), "the new cluster has taken over without being told to")
     require(not s.cluster.operate("take-over").code, "the takeover has failed")
     require(not _awaits_takeover(s), "the cluster still waits after the takeover")
-    s.backups = Backups(s.backups.folder + 1)
+    s.backups = Backups(s.backups.folder + 1, s.backups.store)
 
 
 def _awaits_takeover(s):
