@@ -81,6 +81,7 @@ class Site(Reader):
         self.hosts["git1"].run("cat > s3-credentials", stdin=CREDENTIALS.encode())
 
     def found(self):
+        self.hosts["git1"].run("mount --make-rshared /")  # outside a container, systemd does this
         first, *others = blocks("Set up without a broker")[1:]
         self.printed.append(self.hosts["git1"].run(f"{first.script.strip()} --ssh").out)
         for block in others:
