@@ -10,7 +10,9 @@ Not hidden: the number, sizes, kinds and times of the files.
 """
 
 import hmac
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Generator, Iterable
+from contextlib import closing
+from types import SimpleNamespace
 from typing import Any
 
 import pyrage  # type: ignore[import-untyped]
@@ -125,33 +127,40 @@ class _Pipe:
         self._failure: BaseException | None = None
 
     def through(self, convert: Callable[..., None], key: Any) -> None:
-        try:
-            convert(self, self, [key])
-        except (pyrage.DecryptError, pyrage.EncryptError, OSError) as error:
-            if self._failure is None:
-                raise NotAuthentic from error
+        reads = self._calls_of(self._read)
+        writes = self._calls_of(self._written)
+        with closing(reads), closing(writes):
+            next(reads)
+            next(writes)
+            file = SimpleNamespace(read=reads.send, write=writes.send, flush=int)
+            try:
+                convert(file, file, [key])
+            except (pyrage.DecryptError, pyrage.EncryptError, OSError) as error:
+                if self._failure is None:
+                    raise NotAuthentic from error
         if self._failure is not None:
             raise self._failure
 
-    def read(self, size: int) -> bytes:
+    def _calls_of(self, function: Callable[[Any], object]) -> Generator[object, Any, None]:
+        """A generator resumes inside its ``try``. A method could get a ``KeyboardInterrupt`` before
+        it has entered one, and the interruption would then look like damage."""
+        result: object = None
         try:
-            if not self._rest:
-                self._rest = memoryview(next(self._pieces, b""))
-            piece = bytes(self._rest[:size])
-            self._rest = self._rest[size:]
+            while True:
+                result = function((yield result))
+        except GeneratorExit:
+            raise
         except BaseException as error:
             self._failure = self._failure or error
             raise OSError from error
+
+    def _read(self, size: int) -> bytes:
+        if not self._rest:
+            self._rest = memoryview(next(self._pieces, b""))
+        piece = bytes(self._rest[:size])
+        self._rest = self._rest[size:]
         return piece
 
-    def write(self, piece: bytes) -> int:
-        try:
-            if self._failure is None:
-                self._write(piece)
-        except BaseException as error:
-            self._failure = error
-            raise OSError from error
+    def _written(self, piece: bytes) -> int:
+        self._write(piece)
         return len(piece)
-
-    def flush(self) -> None:
-        """Nothing is buffered."""
