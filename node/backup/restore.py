@@ -180,6 +180,11 @@ class Run:
         return numbers
 
     def _note(self, order: Order, request: Sequence[str]) -> None:
+        """A rehearsal leaves no note in a bucket. If it was abandoned, the note would keep the
+        original cluster from pruning that backup."""
+        state = self.report.restoration
+        if self._folder.store.is_shared and state and state["awaits_takeover"]:
+            return
         note = self._notes.restoring(
             order.number, request, order.command(self._folder), chosen=not self._any_backup
         )

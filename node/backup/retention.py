@@ -4,11 +4,15 @@ because they have the only copy of something.
 It reads only the folder, and orders backups by number. A backup's time only says which hour, day
 and month it stands for, and is never compared with a clock. So a wrong time takes up one place, and
 nothing is removed because backups have stopped.
+
+In a bucket, a backup also stands for the time at which the bucket received it. A stolen node can
+invent the first time, but not that one. Copying the bucket changes only that one.
 """
 
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from datetime import UTC, datetime
 from typing import Any, Literal
 
 from node.backup.folder import (
@@ -66,10 +70,25 @@ class Keep:
         kept = set(numbers[-max(1, self.last) :])
         if self.hourly or self.daily or self.monthly:
             dated = [each for each in folder.summaries() if each.number in numbers]
-            kept.update(_one_per_period(dated, "YYYY-MM-DDTHH", self.hourly))
-            kept.update(_one_per_period(dated, "YYYY-MM-DD", self.daily))
-            kept.update(_one_per_period(dated, "YYYY-MM", self.monthly))
+            kept.update(self._by_period(dated))
+            if folder.store.is_shared:
+                kept.update(self._by_period(_as_received(folder, dated)))
         return kept
+
+    def _by_period(self, backups: Sequence[Summary]) -> Iterator[int]:
+        yield from _one_per_period(backups, "YYYY-MM-DDTHH", self.hourly)
+        yield from _one_per_period(backups, "YYYY-MM-DD", self.daily)
+        yield from _one_per_period(backups, "YYYY-MM", self.monthly)
+
+
+def _as_received(folder: Folder, backups: Sequence[Summary]) -> list[Summary]:
+    """Dates the backups by the bucket's clock."""
+    times = folder.slots()
+    return [
+        replace(each, at=datetime.fromtimestamp(received_at, UTC).isoformat())
+        for each in backups
+        if (received_at := times.get(each.number)) is not None
+    ]
 
 
 def _one_per_period(backups: Sequence[Summary], period: str, count: int) -> list[int]:

@@ -33,7 +33,7 @@ def server(monkeypatch):
         yield server
 
 
-def back_up(where, version):
+def back_up(where, version, at=""):
     """Adds a backup whose only snapshot depends on ``version``, and starts over as a run does."""
     made = snapshot(at_ms=version)
     with writing(where) as folder:
@@ -43,7 +43,7 @@ def back_up(where, version):
                 made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
             )
             try:
-                return folder.add(Backup(f"v{version}", SIGNERS, {NAME: saved}, {}, ()), 6)
+                return folder.add(Backup(at or f"v{version}", SIGNERS, {NAME: saved}, {}, ()), 6)
             except Overtaken:
                 continue
     raise AssertionError("the run is always overtaken")
@@ -228,6 +228,16 @@ def test_credentials_that_only_append_make_backups_but_cannot_prune(server):
         prune_backups(appender, Keep(1))
     assert server.objects == before
     assert prune_backups(destination(server), Keep(1))[0].removed == [1]
+
+
+def test_backups_with_invented_dates_do_not_displace_those_of_earlier_days(server):
+    day_s = 86_400
+    for day in (1, 2, 3):
+        server.counter = itertools.count(day * day_s)
+        back_up(destination(server), day, f"1970-01-0{day}T00:00:00Z")
+    for year in (2001, 2002, 2003):
+        back_up(destination(server, access_key=APPENDER), year, f"{year}-01-01T00:00:00Z")
+    assert prune_backups(destination(server), Keep(daily=3))[0].removed == [3]
 
 
 # ------------------------------------------------------------ runs beside pruners

@@ -135,7 +135,9 @@ def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
     backup(node.url, where, None, Recorder())
     before = dict(server.objects)
     with operated(tmp_path / "new") as new:
+        server.requests.clear()
         restore(new.url, where, Recorder())
+        assert {method for method, _ in server.requests} <= {"GET", "HEAD"}
         with refused(Exit.USAGE, "gitquorum take-over"):
             backup(new.url, where, 1, Recorder())
         assert server.objects == before

@@ -14,7 +14,7 @@ from node.client.times import given_time
 @pytest.fixture(autouse=True)
 def berlin(monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setenv("TZ", "CET-1CEST,J87,J304/3")
+        patch.setenv("TZ", "CET-1CEST,86,303/3")
         time.tzset()
         yield
     time.tzset()
