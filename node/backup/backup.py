@@ -117,11 +117,13 @@ def make_backup(
     )
 
 
-def check_destination(url: str, where: Destination, reporter: Reporter) -> None:
-    """Raises ``CommandError`` unless this cluster may add backups there."""
+def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
+    """Returns how many backups are there.
+    Raises ``CommandError`` unless this cluster may add more."""
     with closing(Source(url)) as source, writing(where) as folder:
         _latest(source, folder, reporter)
         folder.check_writable(source.level())
+        return len(folder.numbers())
 
 
 def _add(

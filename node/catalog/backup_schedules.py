@@ -199,13 +199,16 @@ def age_ms(at_ms: int, now_ms: int) -> float:
 # ------------------------------------------------------------ changes
 
 
-def planned(earlier: Schedule | None, plan: Plan, secrets: str, now_ms: int) -> Schedule:
+def planned(
+    earlier: Schedule | None, plan: Plan, secrets: str, now_ms: int, *, is_empty: bool
+) -> Schedule:
     """Returns the schedule for a new plan, which ends a run of the earlier one.
-    The results of another destination say nothing about this one."""
+    The results of another destination say nothing about this one. If it holds no backup, it is
+    another one even under the same name, as on a new disk or another S3 server."""
     if earlier is None:
         return Schedule(plan, now_ms, secrets=secrets)
     fresh = Schedule(plan, now_ms, earlier.revision + 1, secrets)
-    if earlier.plan.destination != plan.destination:
+    if is_empty or earlier.plan.destination != plan.destination:
         return fresh
     return replace(
         fresh, since_ms=earlier.since_ms, backup=earlier.backup, verification=earlier.verification

@@ -21,8 +21,15 @@ def schedules_at(url: str) -> list[ScheduledBackup]:
     return answer.require("cannot read the backup schedules", ScheduledBackups)["schedules"]
 
 
-def set_schedule(url: str, plan: Plan, secrets: str, *, restored: bool = False) -> ScheduledBackup:
-    body = {"plan": msgspec.to_builtins(plan), "secrets": secrets, "restored": restored}
+def set_schedule(
+    url: str, plan: Plan, secrets: str, *, restored: bool = False, is_empty: bool = False
+) -> ScheduledBackup:
+    body = {
+        "plan": msgspec.to_builtins(plan),
+        "secrets": secrets,
+        "restored": restored,
+        "is_empty": is_empty,
+    }
     return _of_node(request(url, "PUT", PATH, body=body), plan.node, "cannot set the schedule")
 
 

@@ -213,7 +213,9 @@ def one_disk_stays_slow_and_one_stalls_for_two_minutes(main: Scraped) -> None:
     main.set("degraded", 1, MINUTE, 3 * MINUTE, node="node-2", cause="disk_slow")
 
 
-@situation(12, "BackupOverdue", "BackupUnverified")
+@situation(
+    12, "BackupOverdue node-1", "BackupOverdue node-2", "BackupOverdue node-3", "BackupUnverified"
+)
 def all_nodes_know_that_a_backup_is_overdue_and_that_a_verification_has_failed(
     main: Scraped,
 ) -> None:
@@ -227,7 +229,7 @@ def only_one_node_has_not_heard_of_the_last_backup(main: Scraped) -> None:
     main.set("backup_overdue", 1, MINUTE, node="node-1")
 
 
-@situation(12, "BackupOverdue")
+@situation(12, "BackupOverdue node-1")
 def the_nightly_backup_of_an_older_release_is_more_than_a_day_old(main: Scraped) -> None:
     main.omit("backup_overdue")
     main.set("backup_age_seconds", 27 * 3600, MINUTE, node="node-1")

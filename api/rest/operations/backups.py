@@ -31,6 +31,8 @@ class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
     secrets: str = ""
     restored: bool = False
     """Whether the schedule comes from a backup. Its secrets are then encrypted already."""
+    is_empty: bool = False
+    """Whether the destination holds no backup, so that earlier results no longer apply."""
 
 
 class BackupRoutes:
@@ -56,8 +58,10 @@ class BackupRoutes:
     async def set(self, request: Request) -> Response:
         new = await read_json(request, _NewSchedule, self._config, BODY_BYTES_MAX)
         backups = self._service.backups
-        store = backups.restore if new.restored else backups.set
-        return await self._after(store(request.state.who.name, new.plan, new.secrets))
+        actor = request.state.who.name
+        if new.restored:
+            return await self._after(backups.restore(actor, new.plan, new.secrets))
+        return await self._after(backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty))
 
     async def remove(self, request: Request, node: str = "") -> Response:
         return await self._after(self._service.backups.remove(request.state.who.name, _key(node)))

@@ -64,9 +64,21 @@ def save_schedule(node_folder: Path, schedule: BackupSchedule) -> None:
     fsync(node_folder)
 
 
+def disk_warning(home: Home, backup: Path) -> str:
+    """Returns an empty string unless the folder is on the file system of the node's data."""
+    data_dir = StoredConfig.from_file(home.config).data_dir
+    if not (data_dir.is_dir() and data_dir.stat().st_dev == backup.stat().st_dev):
+        return ""
+    return (
+        "it is on the same file system as the node's data, and would be lost with it: "
+        "use a bucket or another disk, and check that the disk is mounted"
+    )
+
+
 def record_good_backup(home: Home, backup: Path) -> None:
     """Records the time, if this is the folder of the machine's nightly backup."""
     schedule = read_schedule(home.folder)
     if schedule and schedule.folder == str(backup.resolve()):
+        good = replace(schedule, good_at_s=int(time.time()), warning=disk_warning(home, backup))
         with as_owner_of(home.folder):
-            save_schedule(home.folder, replace(schedule, good_at_s=int(time.time())))
+            save_schedule(home.folder, good)

@@ -77,16 +77,17 @@ groups:
           summary: "{{ $labels.cluster }}: {{ $labels.node }} is degraded: {{ $labels.cause }}"
           runbook: docs/run/monitoring.md#degraded
 
-      # Every node reports the cluster's backups. One that is cut off knows less, so the lowest value counts.
+      # Every node reports the cluster's backups. One that is cut off knows less, so all must agree.
+      # The alert keeps each node's labels, which routes and silences may match.
       # A node of 0.6.0 reports only the age of its own nightly backup.
       - alert: BackupOverdue
         expr: |
-          min by (cluster) (gitquorum_backup_overdue) == 1
-          or max by (cluster) (gitquorum_backup_age_seconds unless gitquorum_backup_overdue) > 26 * 3600
+          (gitquorum_backup_overdue and on (cluster) min by (cluster) (gitquorum_backup_overdue) == 1)
+          or (gitquorum_backup_age_seconds unless gitquorum_backup_overdue) > 26 * 3600
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.cluster }}: a scheduled backup is overdue"
+          summary: "{{ $labels.cluster }}: {{ $labels.node }} reports that a scheduled backup is overdue"
           runbook: docs/run/monitoring.md#backupoverdue
 
       - alert: BackupUnverified

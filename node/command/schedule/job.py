@@ -2,7 +2,6 @@
 
 from contextlib import ExitStack
 from dataclasses import replace
-from pathlib import Path
 
 from node.backup import BackupOutcome, Destination, Keep, make_backup, verify_backups
 from node.client import trust
@@ -10,11 +9,10 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Silent
 from node.client.rest import NodeSilent, acting_with
 from node.client.wording import counted
-from node.command.backup.machine import shared_by
+from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.command.schedule.secrets import destination_with
-from node.config import StoredConfig
 from node.ports.backups import BackupJob, BackupResult
 from node.ports.errors import NodeError
 
@@ -53,11 +51,8 @@ def _back_up(job: BackupJob, destination: Destination, home: Home) -> BackupResu
     warnings = []
     if outcome.prune_error:
         warnings.append(f"no old backup was removed (see --keep-all): {outcome.prune_error}")
-    if destination.path and _shares_file_system(destination.path, home):
-        warnings.append(
-            "it is on the same file system as the node's data, and would be lost with it: "
-            "use a bucket or another disk, and check that the disk is mounted"
-        )
+    if destination.path and (warning := disk_warning(home, destination.path)):
+        warnings.append(warning)
     return BackupResult(outcome.number, warning="; ".join(warnings))
 
 
@@ -76,10 +71,6 @@ def _from_healthy_node(job: BackupJob, destination: Destination, home: Home) -> 
             if error.code is not Exit.UNAVAILABLE:
                 raise
     return make_backup(last, destination, Silent(), keep=keep, keys=keys)
-
-
-def _shares_file_system(folder: Path, home: Home) -> bool:
-    return folder.stat().st_dev == StoredConfig.from_file(home.config).data_dir.stat().st_dev
 
 
 def _verify(destination: Destination) -> BackupResult:

@@ -20,6 +20,7 @@ from node.client.errors import CommandError, Exit
 from node.client.rest import first_alive, get
 from node.client.schedules import remove_schedule, request_run, schedules_at, set_schedule
 from node.command.backup.destination import StoreOptions, destination_of
+from node.command.backup.machine import disk_warning
 from node.command.local.home import ClusterNode, Home
 from node.command.machine_node import MachineNode
 from node.command.options import Confirm, From
@@ -113,15 +114,16 @@ class _Command:
             self._set_timer(self._machine, folder, plan.keep["last"], options.at)
             return
 
+        secrets = secrets_of(destination)
         if not self._shown_first(self._steps(plan, destination)):
             return
+        backups = 0
         # A mistake must not replace a working schedule.
         if not folder or (folder / "backups").exists():
-            check_destination(self._url(), destination, self._output)
+            backups = check_destination(self._url(), destination, self._output)
         if folder:
             self._prepare(destination, folder)
-        secrets = secrets_of(destination)
-        schedule = set_schedule(self._url(), plan, secrets)
+        schedule = set_schedule(self._url(), plan, secrets, is_empty=not backups)
         if folder and self._machine:
             timer.remove_timer(self._machine)
         schedule = await_results(self._url, schedule, self._output)
@@ -177,6 +179,8 @@ class _Command:
             "making the first backup; if this command is interrupted, the backup continues …"
         ):
             service.run_backup()
+        if warning := disk_warning(machine, folder):
+            self._output.warning(f"{folder}: {warning}")
         self._output.result(
             {"folder": str(folder), "keep": keep, "at": at},
             f"{folder} has a backup, and gets one every day at {at}",

@@ -20,6 +20,8 @@ class BackupSchedule(msgspec.Struct, frozen=True):
     scheduled_at_s: int
     good_at_s: int = 0
     """When the last backup without any failure ended, or 0 if there was none."""
+    warning: str = ""
+    """What deserves attention although that backup has succeeded."""
 
 
 def read_schedule(node_folder: Path) -> BackupSchedule | None:

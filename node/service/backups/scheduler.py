@@ -62,8 +62,7 @@ class BackupScheduler:
         for number in count():
             await asyncio.sleep(ROUND_S if number else 0)
             if number % TIMER_ROUNDS == 0:
-                record = await self._runner.timer()
-                self._schedules.own_timer = _of_timer(record, self._me) if record else None
+                await self._read_timer()
             is_serving = self._readiness.accepts_clients("read") and not self._readiness.stopping
             if not (self._schedules.allowed and is_serving):
                 continue
@@ -192,19 +191,28 @@ class BackupScheduler:
             await self._schedules.change(SYSTEM, key, lambda found: _emptied(found, own.plan))
         self._folder_checked = True
 
+    async def _read_timer(self) -> None:
+        record = await self._runner.timer()
+        self._schedules.own_timer = _of_timer(record, self._me) if record else None
+
     async def _report_timer(self) -> None:
         """Tells the cluster what the timer of ``schedule-backup`` below level 6 has achieved."""
-        timer = self._schedules.own_timer
         key = folder_key(self._me)
 
         def reported(found: Schedule | None) -> Schedule | None:
             if found and not found.timer:
                 return found
-            return timer or (found and _emptied(found, found.plan))
+            return self._schedules.own_timer or (found and _emptied(found, found.plan))
 
         known = self._schedules.current.get(key)
-        if reported(known) != known:
-            await self._schedules.change(SYSTEM, key, reported)
+        if reported(known) == known:
+            return
+        # ``--off`` removes the timer and then the record. A timer that was read before the record
+        # changed must not bring it back.
+        await self._read_timer()
+        await self._schedules.change(
+            SYSTEM, key, lambda found: reported(found) if found == known else found
+        )
 
 
 def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:
@@ -217,6 +225,6 @@ def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:
 
 def _of_timer(timer: BackupSchedule, node: NodeId) -> Schedule:
     good_ms = 1000 * timer.good_at_s
-    completed = Run("backup", node, 1, good_ms, good_ms) if good_ms else None
+    completed = Run("backup", node, 1, good_ms, good_ms, warning=timer.warning) if good_ms else None
     plan = Plan(timer.folder or "an unknown folder", node)
     return Schedule(plan, 1000 * timer.scheduled_at_s, timer=True, backup=Results(completed))

@@ -61,11 +61,13 @@ class BackupSchedules:
     async def refresh(self) -> None:
         await self._catalog.refresh()
 
-    async def set(self, actor: str, plan: Plan, secrets: str) -> None:
+    async def set(self, actor: str, plan: Plan, secrets: str, *, is_empty: bool = False) -> None:
         self._check(plan)
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
-        await self.change(actor, plan.key, lambda earlier: planned(earlier, plan, box, now_ms))
+        await self.change(
+            actor, plan.key, lambda earlier: planned(earlier, plan, box, now_ms, is_empty=is_empty)
+        )
         log.info("backup scheduled", destination=plan.destination, account=actor)
 
     async def restore(self, actor: str, plan: Plan, box: str) -> None:

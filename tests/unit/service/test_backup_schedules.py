@@ -248,6 +248,20 @@ async def test_another_destination_starts_without_results_and_removal_ends_its_r
         assert len(cluster.jobs) == 2
 
 
+@pytest.mark.parametrize(("is_empty", "state"), [(False, "ok"), (True, "pending")])
+@simulated
+async def test_a_destination_keeps_its_results_unless_it_is_empty(is_empty, state):
+    plan = Plan(BUCKET.destination, verify_days=7)
+    async with Scheduled() as cluster:
+        await cluster.schedule(plan)
+        await cluster.reaches("ok", task="verification")
+        await cluster[A].service.backups.set("operator", plan, "", is_empty=is_empty)
+        assert cluster.shown(A)["state"] == state
+        assert cluster.shown(A, "verification")["state"] == state
+        await cluster.reaches("ok", task="verification")
+        assert [job.task for _, job in cluster.jobs].count("verification") == 1 + is_empty
+
+
 @simulated
 async def test_secrets_are_stored_encrypted_and_outlast_a_rotation_of_the_key(tmp_path):
     async with with_hook_key(tmp_path) as cluster:
@@ -298,6 +312,27 @@ async def test_a_timer_is_reported_by_every_node_but_run_by_none():
         await cluster.reaches("failed")
         assert list(cluster[B].service.backups.current) == [folder_key(A)]
         assert not cluster.jobs
+
+
+@simulated
+async def test_a_timer_that_was_switched_off_does_not_return():
+    async with Scheduled() as cluster:
+        now_s = cluster[A].clock.wall_ms() // 1000
+        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s)
+        await cluster.reaches("ok")
+        cluster[A].backups.record = None
+        await cluster[A].service.backups.remove("operator", folder_key(A))
+        await asyncio.sleep(30)
+        assert not cluster[B].service.backups.current
+
+
+@simulated
+async def test_every_node_shows_the_warning_of_a_timers_backup():
+    async with Scheduled() as cluster:
+        now_s = cluster[A].clock.wall_ms() // 1000
+        cluster[A].backups.record = BackupSchedule("/backup/git", now_s, now_s, "the same disk")
+        await cluster.reaches("warning")
+        assert cluster.shown(B)["detail"].endswith("the same disk")
 
 
 @simulated

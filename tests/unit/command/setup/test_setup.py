@@ -12,17 +12,20 @@ from pathlib import Path
 
 import pytest
 
-from node.backup import Destination, writing
+from node.backup import CredentialSource, Destination, writing
 from node.client.errors import CommandError, Exit
 from node.command import own_folder
-from node.command.backup.machine import shared_by
+from node.command.backup.machine import record_good_backup, save_schedule, shared_by
 from node.command.deploy.machines import init_machines
 from node.command.doctor import disks
 from node.command.local import authority
+from node.command.local.home import Home
 from node.command.machine_node import as_owner_of
 from node.command.output import Output
 from node.command.schedule.folder import hand_over
+from node.command.schedule.secrets import secrets_of
 from node.command.setup import checks, service, setup, waiting
+from node.common.platform.operator_files import BackupSchedule, read_schedule
 from node.config import Config
 from node.crypto import tls
 from node.crypto.invitations import InvitationText
@@ -263,6 +266,27 @@ def test_bad_input_changes_nothing_on_a_machine(machine, words, said) -> None:
     assert said in refusal(
         machine, lambda: machine.run(*words.format_map(vars(machine)).split()), Exit.USAGE
     )
+
+
+@pytest.mark.parametrize(
+    ("token", "said"), [("aws_session_token = t", "are temporary"), ("[", "is neither")]
+)
+def test_a_schedule_refuses_credentials_that_expire_or_are_unreadable(tmp_path, token, said):
+    file = tmp_path / "credentials"
+    file.write_text(f"[default]\naws_access_key_id = a\naws_secret_access_key = s\n{token}\n")
+    source = CredentialSource(file=file, profile="default")
+    with pytest.raises(CommandError, match=said):
+        secrets_of(Destination("s3://company/git", credentials=source))
+
+
+def test_a_timers_backup_on_the_disk_of_the_data_is_recorded_with_a_warning(machine) -> None:
+    assert found(machine).code == Exit.OK
+    Config.from_file(Home(machine.folder).config).data_dir.mkdir(parents=True, exist_ok=True)
+    backup = machine.root.resolve() / "backup"
+    backup.mkdir()
+    save_schedule(machine.folder, BackupSchedule(str(backup), 1))
+    record_good_backup(Home(machine.folder), backup)
+    assert "same file system" in read_schedule(machine.folder).warning
 
 
 @pytest.mark.skipif(not IS_ROOT, reason="only root can give files away")
