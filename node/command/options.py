@@ -77,7 +77,7 @@ class StoreOptions:
     s3_region: Annotated[
         str | None,
         typer.Option(
-            metavar="NAME", help="The bucket's region. Default: AWS_REGION, or us-east-1."
+            metavar="REGION", help="The bucket's region. Default: AWS_REGION, or us-east-1."
         ),
     ] = None
     s3_credentials: Annotated[

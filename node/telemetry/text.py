@@ -41,9 +41,8 @@ class Text(Collector):
         return generate_latest(self)
 
     def collect(self) -> Iterator[Family]:
-        yield from (
-            _family(METRICS[name], series) for name, series in self._series.items() if series
-        )
+        """A metric whose value is unknown is declared, but has no sample."""
+        yield from (_family(METRICS[name], series) for name, series in self._series.items())
         yield from ProcessCollector(registry=None).collect()
 
 
