@@ -7,6 +7,8 @@ from itertools import product
 import pytest
 
 from node.workers import worker
+from node.workers.budget import Budget
+from node.workers.jobs import Limits
 from node.workers.objects import history
 from node.workers.objects.calls import Call
 from tests.support.in_process.git_node import git
@@ -51,7 +53,7 @@ def compared(folder, base, head, **paging):
         base_oid=base_oid,
         **paging,
     )
-    result = worker.run(call)
+    result = worker.run(call, Budget(Limits()))
     return json.loads(gzip.decompress(result.body) if result.compressed else result.body)
 
 
