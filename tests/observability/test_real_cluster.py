@@ -28,6 +28,8 @@ TIMES = 15
 Nodes cache their metrics for a second, so more speed would not help."""
 
 NEEDS_TLS = "gitquorum_certificate_end_timestamp_seconds"
+NEEDS_SCHEDULE = {f"{PREFIX}backup_{each}" for each in ("age_seconds", "overdue", "unverified")}
+ABSENT = {NEEDS_TLS, *NEEDS_SCHEDULE}
 
 
 @pytest.fixture
@@ -65,7 +67,7 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
             """This check is retried, because a late scrape makes a node's series disappear until
             the next scrape."""
             missing.difference_update([each for each in missing if watch.prometheus.query(each)])
-            return missing <= {NEEDS_TLS}
+            return missing <= ABSENT
 
         empty: list[str] = []
         missing = selectors()
@@ -81,8 +83,8 @@ def test_every_series_used_by_a_graph_or_rule_exists(cluster: Cluster, tmp_path:
         )
         with suppress(AssertionError):  # reported below
             wait(all_have_series, 60, "every rule finds its series", 0.5)
-        assert missing == {NEEDS_TLS}
-        assert NEEDS_TLS.removeprefix(PREFIX) in METRICS
+        assert missing == ABSENT
+        assert {each.removeprefix(PREFIX) for each in ABSENT} <= METRICS.keys()
     for node in NODES:
         tool("promtool", "check", "metrics", stdin=fetch(f"{cluster.metrics_url(node)}/metrics"))
 

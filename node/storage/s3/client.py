@@ -14,10 +14,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from hashlib import md5, sha256
+from typing import Any
 from urllib.parse import quote, urlencode
 from xml.etree import ElementTree
 
 import aiohttp
+from aiohttp.connector import Connection
 from botocore.auth import SigV4Auth  # type: ignore[import-untyped]
 from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from yarl import URL
@@ -57,6 +59,22 @@ class Answer:
     status: int
     headers: Mapping[str, str]
     body: bytes
+
+
+class _Connector(CachingConnector):
+    """Aborts a connection that is given up with unsent bytes. To close it would wait for as long as
+    the bucket does not read them."""
+
+    async def connect(self, *args: Any, **kwargs: Any) -> Connection:
+        connection = await super().connect(*args, **kwargs)
+        transport = connection.transport
+
+        def abort_if_stalled() -> None:
+            if transport and not transport.is_closing() and transport.get_write_buffer_size():
+                transport.abort()
+
+        connection.add_callback(abort_if_stalled)
+        return connection
 
 
 class S3Client:
@@ -225,7 +243,7 @@ class S3Client:
                 connect=SILENCE_S, sock_connect=CONNECT_S, sock_read=SILENCE_S
             )
             # No limit is needed, because the callers bound their requests.
-            connector = CachingConnector(limit=0)
+            connector = _Connector(limit=0)
             self._session = aiohttp.ClientSession(
                 connector=connector, timeout=timeout, cookie_jar=aiohttp.DummyCookieJar()
             )

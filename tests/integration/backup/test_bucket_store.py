@@ -1,6 +1,7 @@
 """Tests a backup folder in a fake bucket, without a cluster: transfers, faults, forgeries, and runs
 beside pruners."""
 
+import gc
 import itertools
 import random
 import threading
@@ -123,6 +124,7 @@ def test_an_upload_to_a_bucket_that_has_stopped_reading_ends(server, monkeypatch
         server.fault = "slow"
         put(folder, bytes(30 * 1024**2))
     assert server.fired["slow"] == 1
+    gc.collect()  # a connection that was left open would raise a warning
 
 
 def test_a_listing_reads_one_object_for_each_backup(server):

@@ -289,6 +289,7 @@ async def test_repeated_checkpoints_are_not_mistaken_for_an_older_copy(
         stamps.add(stamp_of(data / DATABASE))
         if round_ % 20 == 0:
             await alone(journal, "VACUUM")
+            await alone(journal, "SELECT 1")  # waits for the checkpoint, which would tear the copy
             left = tmp_path / f"left-{round_}"
             shutil.copytree(data, left, ignore=shutil.ignore_patterns("*-shm"))
             following = await asyncio.to_thread(open_, left)
