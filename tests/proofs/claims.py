@@ -39,10 +39,10 @@ PROTOCOL = [
     Proof(
         "exhaustive",
         "Every interleaving is safe, within bounds",
-        "simulation.exhaustive --seconds 300 --workers 1",
-        5.5,
-        "No violation. {} bounds were explored completely, and {} to a limited depth",
-        (r"^\| \S+ \| complete ", r"^\| \S+ \| incomplete"),
+        "simulation.exhaustive --seconds 2700 --workers 1",
+        45,
+        "No violation. {} bounds were explored completely: {}. The other {} reached a limited depth",
+        (r"^\| \S+ \| complete ", r"^\| (?P<name>\S+) \| complete ", r"^\| \S+ \| incomplete"),
     ),
     Proof(
         "founding",

@@ -43,6 +43,12 @@ def test_only_a_proof_that_passed_and_printed_its_figures_has_a_result(results):
     assert len(unproven) == 3
 
 
+def test_a_result_can_name_what_was_checked():
+    proof = replace(GOOD, result="Complete: {}", figures=(r"(?P<name>\w+) complete",))
+    output = "push complete, duel stopped, crash complete"
+    assert proof.result_of(output) == "Complete: `push`, `crash`"
+
+
 def test_a_result_does_not_count_for_another_command(results):
     run_all([GOOD], results, 1, lambda _: None)
     assert Results(results.folder).has_passed(GOOD)

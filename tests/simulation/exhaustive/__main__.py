@@ -21,6 +21,8 @@ PROGRAM = "tests.simulation.exhaustive"
 
 MEMORY_MIB = 6000
 """The memory limit of one search. Two of them fit into a machine with 16 GiB."""
+PLAIN_SHARES = 8
+"""A bound of a plain push may take this many times as long as another."""
 
 
 def main(argv: Sequence[str]) -> int:
@@ -109,18 +111,20 @@ def _chosen(names: list[str] | None) -> list[Bound]:
 
 
 def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found]:
-    """Runs each bound in its own process.
-    When a process starts, it is allotted a share of the remaining time."""
+    """Runs each bound in its own process, those of a plain push first.
+    When a process starts, it is allotted its shares of the remaining time."""
+    bounds = sorted(bounds, key=lambda bound: (not bound.is_plain, not bound.quick))
     until = time.monotonic() + options.seconds
-    left = len(bounds)
+    left = sum(map(_shares, bounds))
     lock = Lock()
 
     def explore(bound: Bound) -> Found:
         nonlocal left
         with lock:
             time_left = until - time.monotonic()
-            seconds = max(1.0, min(time_left, time_left * options.workers / left))
-            left -= 1
+            allotted = time_left * options.workers * _shares(bound) / left
+            seconds = max(1.0, min(time_left, allotted))
+            left -= _shares(bound)
         command = [
             sys.executable,
             "-m",
@@ -141,6 +145,10 @@ def _in_parallel(bounds: list[Bound], options: argparse.Namespace) -> list[Found
 
     with ThreadPoolExecutor(options.workers) as pool:
         return list(pool.map(explore, bounds))
+
+
+def _shares(bound: Bound) -> int:
+    return PLAIN_SHARES if bound.is_plain else 1
 
 
 def _progress(found: Found) -> None:

@@ -81,6 +81,11 @@ class Bound:
     created: bool = True
     """Whether the repository exists at the start."""
 
+    @property
+    def is_plain(self) -> bool:
+        """Whether the bound is about one push to three voters, which is the usual case."""
+        return len(self.pushes) == 1 and self.voters == 3
+
 
 ANYBODY = (1, 2, 3)
 
