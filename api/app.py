@@ -36,6 +36,7 @@ from api.rest.access import AccessRoutes
 from api.rest.departures import DepartureRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
+from api.rest.mirrors import MirrorRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
 from api.rest.operations.backups import BackupRoutes
@@ -156,6 +157,7 @@ def create_app(
         PreviewRoutes(service, config).router,
         SearchRoutes(service, web.workers if web else None).router,
         HookRoutes(service, config).router,
+        MirrorRoutes(service, config).router,
         SnapshotRoutes(service).router,
         BackupRoutes(service, config).router,
         BucketRoutes(service).router,

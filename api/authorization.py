@@ -129,6 +129,14 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("DELETE", "/hooks/{hook}"): ANYBODY,  # rights depend on the hook's repositories
     ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    # The rights on a push mirror are those on a hook.
+    ("GET", "/-/push-mirrors"): ANYBODY,
+    ("POST", "/-/push-mirrors"): ANYBODY,
+    ("GET", "/-/push-mirrors/{mirror}"): ANYBODY,
+    ("DELETE", "/-/push-mirrors/{mirror}"): ANYBODY,
+    ("PUT", "/-/push-mirrors/{mirror}/token"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,
     ("GET", "/snapshots"): ADMIN,

@@ -510,11 +510,20 @@ class Config(BaseSettings):
             "The same on all nodes."
         ),
     )
+    mirror_targets: tuple[str, ...] = Field(
+        default=(),
+        description=(
+            "Where push mirrors may send: HTTPS origins such as https://github.com, and those at "
+            "which they take large files. Every admin of a repository can then copy it there. "
+            "The same on all nodes."
+        ),
+    )
     hook_key: Path = Field(
         default=Path("hook.key"),
         description=(
-            "File with the key from which webhook secrets are derived; init creates it. "
-            "Read only if hook_targets is set. The same on all nodes."
+            "File with the key that derives webhook secrets and encrypts the tokens of mirrors; "
+            "init creates it. Needed if hook_targets or mirror_targets is set. "
+            "The same on all nodes."
         ),
     )
 
@@ -983,7 +992,7 @@ class Config(BaseSettings):
             raise ValueError(f"the URL must include its path, for example {value}/v1/traces")
         return value
 
-    @field_validator("hook_targets")
+    @field_validator("hook_targets", "mirror_targets")
     @classmethod
     def _origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
         parts = [split_url(url) for url in value]
@@ -992,6 +1001,18 @@ class Config(BaseSettings):
                 "a target must not have a path: write https://host or https://host:port"
             )
         return tuple(sorted({target for target, _ in parts}))
+
+    @field_validator("mirror_targets")
+    @classmethod
+    def _encrypted_origins(cls, value: tuple[str, ...]) -> tuple[str, ...]:
+        for origin in map(urlsplit, value):
+            if origin.scheme != "https" and not is_loopback_host(origin.hostname):
+                raise ValueError("a mirror sends a token and code, so its target must use https")
+        return value
+
+    @property
+    def uses_hook_key(self) -> bool:
+        return bool(self.hook_targets or self.mirror_targets)
 
     @field_validator("quorum", mode="before")
     @classmethod

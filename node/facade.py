@@ -10,6 +10,7 @@ from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hooks import HookService
+from node.service.admin.mirrors import MirrorService
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
 from node.service.backups.schedules import BackupSchedules
@@ -76,6 +77,7 @@ class Service:
     departures: Departures
     access_log: AccessLogReader
     hooks: HookService
+    mirrors: MirrorService
     backups: BackupSchedules
     sign_ins: SignIns
     overview: NodeOverview

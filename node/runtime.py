@@ -91,6 +91,8 @@ from node.service.admin.access_log import AccessLogReader
 from node.service.admin.hook_upkeep import HookUpkeep
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
+from node.service.admin.mirror_rollbacks import MirrorRollbacks
+from node.service.admin.mirrors import MirrorService
 from node.service.admin.part_removal import PartRemoval
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
@@ -279,10 +281,13 @@ class Runtime:
             placement.access,
             lambda tags: admin.node_list.on_lists_changed(),
             lambda tags: admin.writer.on_lists_changed(),
+            lambda tags: admin.mirror_rollbacks.on_lists_changed(),
             admin.outposts.on_lists_changed,
             lambda tags: rebalancer.enter(),
         )
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
+        placement.hooks.mirrors.read_files_with(self.git.lfs.download)
+        self.membership.subscribe_to_losses(admin.mirror_rollbacks.on_loss_accepted)
         self.cluster.locator.subscribe(self.git.directory.locations)
 
         peers.heartbeats.subscribe(placement.lag_detector.since)
@@ -353,6 +358,7 @@ class Runtime:
         spawn(supervisor("the outposts", self.admin.outposts.run))
         spawn(supervisor("the webhooks", self.hooks.run))
         spawn(supervisor("the upkeep of webhooks", self.admin.hook_upkeep.run))
+        spawn(supervisor("the check for a rollback", self.admin.mirror_rollbacks.run))
         if runner := self.adapters.backups:
             schedules = self.admin.backups
             scheduler = BackupScheduler(self.env, self.cluster, self.readiness, schedules, runner)
@@ -418,6 +424,7 @@ class Runtime:
         yield from readings.of_moves(self.activity.transfers, self.cluster.catalog)
         yield from readings.of_outposts(self.cluster.outposts, self.env.clock.wall_ms())
         yield from readings.of_hooks(self.hooks)
+        yield from readings.of_mirrors(self.hooks)
         yield from readings.of_backups(self.admin.backups.reports())
 
     async def _watch_journal(self) -> None:
@@ -570,6 +577,7 @@ class Placement:
             records_changed=self.access.changed,
             edges=adapters.hooks,
         )
+        self.data_stamp = adapters.hooks.mirrors.stamp
         self.copies = IncomingCopies(
             env, storage, activity, replicas, self.hooks.copy_cursors, base.tasks
         )
@@ -639,7 +647,7 @@ class Health:
             readiness=readiness,
             problems=problems,
             data=self.data,
-            delivery=placement.hooks.delivery,
+            hooks=placement.hooks,
             host_keys=adapters.host_keys,
         )
 
@@ -795,6 +803,15 @@ class Administration:
             config.me, env.clock, cluster.peers, storage.journal.levels, access, writer
         )
 
+        self.mirror_rollbacks = MirrorRollbacks(
+            journal=storage.journal,
+            peers=cluster.peers,
+            access=access,
+            writer=writer,
+            delivery=placement.hooks.mirrors,
+            file=placement.data_stamp,
+        )
+
         self.backups = BackupSchedules(env, levels, cluster, writer)
 
         self.node_list = NodeListKeeper(env, storage.fence, cluster, writer)
@@ -856,6 +873,7 @@ def _client_service(
     edits = admin.edits
     names = admin.names
     locks = LockService(env, reads, writes, access)
+    hooks = HookService(env.clock, journal.levels, access, edits, placement.hooks)
     return Service(
         status=health.status,
         links=health.links,
@@ -955,7 +973,8 @@ def _client_service(
             cleanup=admin.cleanup,
         ),
         access_log=AccessLogReader(journal, replicas, reads),
-        hooks=HookService(env.clock, journal.levels, access, edits, placement.hooks),
+        hooks=hooks,
+        mirrors=MirrorService(cluster.peers, journal.levels, access, hooks, placement.hooks),
         backups=admin.backups,
         overview=NodeOverview(
             env=env,

@@ -58,6 +58,7 @@ from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.peer_tls import PeerTls
 from node.crypto.renewal import repair_pair
 from node.crypto.tls import CertificateRefused, ServerCertificate
+from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
@@ -68,12 +69,14 @@ from node.peers.retry_budget import RetryBudget
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges
 from node.ports.large_files import Bucket
+from node.ports.mirrors import MirrorEdges
 from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
 from node.storage.access_stamp import AccessStampFile
 from node.storage.address_file import stored_in
+from node.storage.data_stamp import DiskDataStamp
 from node.storage.environment import check_environment
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
@@ -201,7 +204,7 @@ class _Keys:
         self.signer = _keyring(config)
         self.certificate = ServerCertificate.of(config)
         self.hook_keys = (
-            HookKeys(config.hook_key).current if config.hook_targets else lambda: (b"",)
+            HookKeys(config.hook_key).current if config.uses_hook_key else lambda: (b"",)
         )
         self.host_keys = HostKeys(config.ssh_host_keys) if config.ssh_url else None
 
@@ -219,6 +222,9 @@ async def _live(
     budget = RetryBudget(clock)
     network = _Network(config, keys, journal, nodes, epochs, budget)
 
+    mirrors = MirrorEdges(
+        HttpTargets(config.mirror_targets), store.outgoing, DiskDataStamp(config.data_dir)
+    )
     adapters = Adapters(
         clock=clock,
         entropy=SystemEntropy(),
@@ -229,7 +235,7 @@ async def _live(
         fallback=network.fallback,
         direct=network.direct,
         epochs=epochs,
-        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteCursors(config.data_dir)),
+        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteCursors(config.data_dir), mirrors),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         uses=SqliteUses(config.data_dir),

@@ -40,39 +40,40 @@ class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     refs: Annotated[tuple[str, ...], msgspec.Meta(max_length=LIMIT_PATTERNS_MAX)] = ()
 
 
+HOOK_PROPERTIES: dict[str, dict[str, object]] = {
+    "name": {"type": "string", "pattern": NAME_PATTERN},
+    "url": {
+        "type": "string",
+        "maxLength": URL_LENGTH_MAX,
+        "description": "Its origin has to be in hook_targets.",
+    },
+    "repos": {
+        "type": "array",
+        "items": {"type": "string"},
+        "minItems": 1,
+        "maxItems": PATTERNS_MAX,
+        "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
+    },
+    "format": {
+        "enum": ["gitquorum", "github", "slack"],
+        "description": "The payload format. Default: gitquorum.",
+    },
+    "refs": {
+        "type": "array",
+        "items": {"type": "string"},
+        "maxItems": LIMIT_PATTERNS_MAX,
+        "description": (
+            "The only refs that are reported, such as refs/heads/main or refs/tags/v*. "
+            "Default: all."
+        ),
+    },
+}
 HOOK_BODY = {
     "title": "AddHook",
     "type": "object",
     "additionalProperties": False,
     "required": ["name", "url", "repos"],
-    "properties": {
-        "name": {"type": "string", "pattern": NAME_PATTERN},
-        "url": {
-            "type": "string",
-            "maxLength": URL_LENGTH_MAX,
-            "description": "Its origin has to be in hook_targets.",
-        },
-        "repos": {
-            "type": "array",
-            "items": {"type": "string"},
-            "minItems": 1,
-            "maxItems": PATTERNS_MAX,
-            "description": "acme/web, acme/* or *, in lower case. The caller needs admin on each.",
-        },
-        "format": {
-            "enum": ["gitquorum", "github", "slack"],
-            "description": "The payload format. Default: gitquorum.",
-        },
-        "refs": {
-            "type": "array",
-            "items": {"type": "string"},
-            "maxItems": LIMIT_PATTERNS_MAX,
-            "description": (
-                "The only refs that are reported, such as refs/heads/main or refs/tags/v*. "
-                "Default: all."
-            ),
-        },
-    },
+    "properties": HOOK_PROPERTIES,
     "example": {"name": "ci", "url": "https://ci.example.org/git-events", "repos": ["alice/*"]},
 }
 

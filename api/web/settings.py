@@ -13,7 +13,7 @@ from itertools import islice
 import msgspec
 from starlette.responses import Response
 
-from api.web import account, forms, keys, paging, roles, rules
+from api.web import account, forms, keys, mirrors, paging, roles, rules
 from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
@@ -42,6 +42,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     key = req.name.key
     # This asks a majority for the newest records.
     hooks = await req.service.hooks.states(req.by, forms.record_of(req))
+    push_mirrors = await req.service.mirrors.states(req.by, forms.record_of(req))
     await access.require(req.by, Right.ADMIN, key)
     state = access.state
     refs = req.register.refs
@@ -63,6 +64,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         rules=rules_of(state, key),
         roles=permissions,
         hooks=hooks[:ROWS_MAX],
+        mirrors=push_mirrors[:ROWS_MAX],
         grants=paging.entries(req, "grants", state.repository(key).grants),
         tokens=tokens,
         uses=await req.service.last_uses.of({**dict(tokens.rows), **state.repository(key).keys}),
@@ -191,4 +193,5 @@ _OF_THE_RECORD: dict[str, forms.Change] = {
     **roles.CHANGES,
     **rules.CHANGES,
     **keys.CHANGES,
+    **mirrors.CHANGES,
 }

@@ -83,8 +83,9 @@ class HookExists(RecordRefused):
 class HookAbsent(RecordRefused):
     """There is no hook of that name, or the caller may not see it."""
 
-    def __init__(self, name: str) -> None:
-        super().__init__(f"there is no hook {name}, or it is not yours")
+    def __init__(self, name: str, *, mirror: bool = False) -> None:
+        noun = "push mirror" if mirror else "hook"
+        super().__init__(f"there is no {noun} {name}, or it is not yours")
 
 
 class LoginTaken(RecordRefused):
@@ -169,11 +170,18 @@ def new_hook(
     """Builds a hook. The caller must first check that the creator has ``ADMIN`` on ``repos``.
     Raises ``RecordRefused``."""
     try:
-        hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_)
+        owned = True if format_ == "mirror" else None
+        hook = Hook(url, tuple(dict.fromkeys(repos)), by, now_ms, format_, owned=owned)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
     old = access.hook(name)
-    if (old and not old.ended) or tag_of(name) in access.unreadable:
+    is_taken = (old and not old.ended) or tag_of(name) in access.unreadable
+    if is_taken and (hook.is_mirror or (old and old.is_mirror)):
+        raise HookExists(
+            f"a push mirror or a webhook is already called {name.removeprefix(PREFIX)}: "
+            "choose another name"
+        )
+    if is_taken:
         raise HookExists(
             f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, "
             "or remove the old hook"

@@ -5,6 +5,8 @@ The record has each repository's present name, which changes in the same write a
 (``catalog/hook_edits.py``). A hook therefore stays with its repository, and its record still fits a
 cluster in which that repository has another ID.
 
+A push mirror is a hook too. ``mirrors.py`` has the rules that apply only to it.
+
 A URL must match one strict pattern, so that all libraries agree with this module about the URL's
 host. The URL's path may be a secret, so error messages never include the path.
 """
@@ -21,7 +23,7 @@ HookName = NewType("HookName", str)
 """The name of a hook's record, such as ``hook:ci``.
 The names of accounts and repositories never contain a colon."""
 
-Format = Literal["github", "slack"]
+Format = Literal["github", "slack", "mirror"]
 
 PREFIX = "hook:"
 OPERATOR = "operator"
@@ -36,6 +38,11 @@ IMPORTED_MAX = 500
 """The same limit for the records that a cluster admin imports.
 Earlier releases allowed this many hooks in all."""
 SECRET_BYTES_MAX = 1024
+OVERWRITES_MAX = 500
+
+OWNER = "{owner}"
+NAME = "{name}"
+"""In the path of a mirror's URL, these two stand for the parts of a repository's name."""
 
 _URL = re.compile(
     r"(?P<scheme>https?)://"
@@ -47,6 +54,7 @@ _PORTS = {"http": "80", "https": "443"}
 
 
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
+ConflictId = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{20}\Z")]
 
 
 class Deleted(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -76,7 +84,7 @@ class Hook(
     tag_field="kind",
     tag="hook",
 ):
-    """One webhook."""
+    """One webhook or push mirror."""
 
     url: str
     repos: tuple[str, ...]
@@ -89,9 +97,9 @@ class Hook(
     with the same name."""
     format: Format | None = None
     """The payload format. ``None`` selects gitquorum's own."""
-    secret: Annotated[str, msgspec.Meta(max_length=4 * SECRET_BYTES_MAX)] = ""
+    secret: Annotated[str, msgspec.Meta(max_length=5 * SECRET_BYTES_MAX)] = ""
     """The secret that the hook's creator chose, encrypted by ``crypto/hook_keys.py``.
-    If it is empty, a secret is derived."""
+    If it is empty, a secret is derived. A mirror's secret is the token for its target."""
     content_type: Literal["json", "form", ""] = "json"
     """The body's encoding. As on GitHub, empty means ``form``.
     An empty value is kept, as Terraform expects to read it back."""
@@ -106,11 +114,20 @@ class Hook(
     If it is empty, all refs are."""
     deleted: Annotated[tuple[Deleted, ...], msgspec.Meta(max_length=2 * PATTERNS_MAX)] = ()
     """The repositories that have left ``repos`` by their deletion."""
+    armed: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    """Ties a mirror to one cluster and its history (``mirrors.py``)."""
+    overwrite: Annotated[tuple[ConflictId, ...], msgspec.Meta(max_length=OVERWRITES_MAX)] = ()
+    """The conflicts of a mirror whose foreign values an admin has given up."""
 
     def __post_init__(self) -> None:
-        if self.format != "github" and (self.secret or self.content_type != "json"):
+        if self.is_mirror:
+            if not (self.owned and self.active and self.content_type == "json"):
+                raise ValueError("a mirror must be owned and active, and has no content_type")
+        elif self.armed or self.overwrite:
+            raise ValueError("armed and overwrite can be set only if the format is mirror")
+        elif self.format != "github" and (self.secret or self.content_type != "json"):
             raise ValueError("secret and content_type can be set only if the format is github")
-        split_url(self.url)
+        split_url(self._plain_url)
         check_owner(self.by)
         if not (self.repos or self.deleted) or len(self.repos) + len(self.trashed) > PATTERNS_MAX:
             raise ValueError(
@@ -119,6 +136,14 @@ class Hook(
         for pattern in self.repos:
             check_pattern(pattern)
         check_limit(self.refs, "write")
+
+    @property
+    def is_mirror(self) -> bool:
+        return self.format == "mirror"
+
+    @property
+    def noun(self) -> str:
+        return "push mirror" if self.is_mirror else "webhook"
 
     @property
     def trashed(self) -> tuple[str, ...]:
@@ -143,8 +168,20 @@ class Hook(
     @property
     def target(self) -> str:
         """The scheme, host and port.
-        ``hook_targets`` lists the allowed targets, and only this part of the URL may be shown."""
-        return split_url(self.url)[0]
+        ``hook_targets`` or ``mirror_targets`` lists the allowed targets."""
+        return split_url(self._plain_url)[0]
+
+    @property
+    def shown_url(self) -> str:
+        """The part of the URL that may be shown. A webhook's path may be a secret."""
+        return self.url if self.is_mirror else self.target
+
+    @property
+    def _plain_url(self) -> str:
+        """Replaces a mirror's placeholders with text that is valid in a path, but not in a host."""
+        if not self.is_mirror:
+            return self.url
+        return self.url.replace(OWNER, "%2A").replace(NAME, "%2A")
 
 
 def hook_name(text: str) -> HookName:

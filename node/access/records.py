@@ -407,6 +407,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
         yield Feature.UNFINISHED_RUNS, "recording an unfinished run", record.unfinished
     if isinstance(record, Hook):
+        yield Feature.PUSH_MIRRORS, "a push mirror", record.is_mirror
         yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
         yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
@@ -470,7 +471,7 @@ def for_logs(record: Record, *, hashes: bool = False) -> dict[str, Any]:
     are included on request. A record from history has only the changed entries of its parts, so
     ``total`` says how many entries each part has."""
     if isinstance(record, Hook):
-        return {**as_json(record, hashes=False), "url": record.target}
+        return {**as_json(record, hashes=False), "url": record.shown_url}
     totals = {field: part.count for field, part in parts_of(record).items()}
     return as_json(record, hashes=hashes) | ({"total": totals} if totals else {})
 
@@ -485,6 +486,7 @@ def as_json(record: Record, *, hashes: bool) -> dict[str, Any]:
     }
     shown: dict[str, Any] = msgspec.to_builtins(with_fields(record, views))
     shown.pop("parts", None)
+    shown.pop("armed", None)  # an imported mirror must be paused
     if not hashes:
         for token in shown.get("tokens", {}).values():
             del token["sha256"]

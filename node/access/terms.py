@@ -114,8 +114,8 @@ class Term(StrEnum):
     """Webhooks. The text is the owner in one of the hook's patterns, or of one of its repositories
     in the trash."""
     HOOK_STATE = "HS"
-    """Webhooks that are ``unmigrated`` or ``unowned``, or that still list an ``erased`` repository.
-    The text is that word."""
+    """Hooks that are ``unmigrated``, ``unowned`` or a ``mirror``, or that still list an ``erased``
+    repository. The text is that word."""
     HOOK_MAKER = "HM"
     """Webhooks. The text is the creator."""
     PART = "Q"
@@ -210,6 +210,7 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
                 "unmigrated": value.owned is None,
                 "unowned": not value.owned,
                 "erased": erased,
+                "mirror": value.is_mirror,
             }
             yield from ((Term.HOOK_STATE, state, name) for state, holds in states.items() if holds)
 

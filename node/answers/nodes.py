@@ -184,9 +184,13 @@ class Health(Pulse, total=False):
         int, Default(1), "The highest cluster level that the program supports."
     ]
     hook_key: Annotated[
-        str, Default(""), "Fingerprint of the key of webhooks; empty without hook_targets."
+        str,
+        Default(""),
+        "Fingerprint of the key of webhooks; empty without hook_targets and mirror_targets.",
     ]
     hook_targets: Annotated[list[str], Default([]), "The origins to which webhooks may be sent."]
+    mirror_targets: Annotated[list[str], Default([]), "The origins to which push mirrors may send."]
+    has_mirrors: Annotated[bool, Default(False), "Whether the cluster has any push mirror."]
     open_to_network: Annotated[
         bool, Default(False), "Warning: other machines can read and write without a token."
     ]

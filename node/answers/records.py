@@ -102,3 +102,4 @@ class ShownRecord(TypedDict, total=False):
     owned: bool
     refs: list[str]
     deleted: list[ShownDeletion]
+    overwrite: list[str]

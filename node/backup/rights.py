@@ -412,7 +412,7 @@ class Rights:
                 for name, record in self._saved.items()
             ):
                 yield (
-                    "the key for chosen webhook secrets: "
+                    "the key for chosen webhook secrets and for the tokens of push mirrors: "
                     "those hooks send nothing unless every node has the old hook.key"
                 )
 
@@ -467,6 +467,7 @@ def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
         blobs = objects.blobs(list(oids.values()))
         saved = dict(zip(oids, map(json.loads, blobs), strict=True))
         for record in saved.values():
+            record.pop("armed", None)  # a restored mirror must be paused
             for field, part in record.pop("parts", {}).items():
                 keys = entries.get(part["id"], {})
                 blobs = objects.blobs([str(oid) for oid in keys.values()])

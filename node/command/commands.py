@@ -115,6 +115,15 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             remove="access.hooks:remove",
             rotate="rotation.rotate:rotate_hook",
         ),
+        "push-mirror": _group(
+            "Manage push mirrors, which keep a current copy of repositories on another host.",
+            add="access.push_mirrors:add",
+            list="access.push_mirrors:show_list",
+            token="access.push_mirrors:set_token",
+            overwrite="access.push_mirrors:overwrite",
+            resume="access.push_mirrors:resume",
+            remove="access.push_mirrors:remove",
+        ),
         "quota": _group(
             "Limit the storage of repositories, accounts and groups.",
             set="access.quotas:set_",

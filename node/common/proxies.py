@@ -1,5 +1,5 @@
-"""Chooses the proxy for a request to an issuer, a bucket or a webhook, from ``HTTPS_PROXY``,
-``HTTP_PROXY`` and ``NO_PROXY``.
+"""Chooses the proxy for a request to an issuer, a bucket, a webhook or a mirror, from
+``HTTPS_PROXY``, ``HTTP_PROXY`` and ``NO_PROXY``.
 
 The variables may also be in lower case, which takes precedence. Loopback addresses never use the
 proxy. aiohttp's ``trust_env`` is no substitute: it also sends the passwords in ``.netrc``, and
@@ -34,15 +34,9 @@ def proxy_options(url: str, *, plain: bool = False) -> ProxyOptions:
 
     Plain HTTP uses a proxy only with ``plain``. It has no tunnel, so the caller must add
     ``proxy_headers`` to the request."""
-    target = urlsplit(url)
-    settings = getproxies_environment()
-    address = settings.get(target.scheme) if plain or target.scheme == "https" else None
-    if not address or is_loopback_host(target.hostname):
+    proxy = _chosen(url, plain=plain)
+    if proxy is None:
         return {}
-    exclusions = settings.get("no", "").lower().replace(",", " ").split()
-    if any(_excludes(entry, target) for entry in exclusions):
-        return {}
-    proxy = _parsed(address, f"{target.scheme.upper()}_PROXY")
     options = ProxyOptions(proxy=f"{proxy.scheme}://{proxy.netloc.rpartition('@')[2]}")
     if proxy.username is not None:
         pair = f"{unquote(proxy.username)}:{unquote(proxy.password or '')}"
@@ -50,6 +44,25 @@ def proxy_options(url: str, *, plain: bool = False) -> ProxyOptions:
             "Proxy-Authorization": f"Basic {b64encode(pair.encode()).decode()}"
         }
     return options
+
+
+def proxy_address(url: str) -> str:
+    """Returns the proxy's URL with its password, for git, or an empty string.
+    Raises ``BadProxy``."""
+    proxy = _chosen(url, plain=False)
+    return f"{proxy.scheme}://{proxy.netloc}" if proxy else ""
+
+
+def _chosen(url: str, *, plain: bool) -> SplitResult | None:
+    target = urlsplit(url)
+    settings = getproxies_environment()
+    address = settings.get(target.scheme) if plain or target.scheme == "https" else None
+    if not address or is_loopback_host(target.hostname):
+        return None
+    exclusions = settings.get("no", "").lower().replace(",", " ").split()
+    if any(_excludes(entry, target) for entry in exclusions):
+        return None
+    return _parsed(address, f"{target.scheme.upper()}_PROXY")
 
 
 def _parsed(address: str, variable: str) -> SplitResult:

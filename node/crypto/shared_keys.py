@@ -77,7 +77,7 @@ class KeyFiles:
 
     @classmethod
     def of(cls, config: Config) -> "KeyFiles":
-        used: dict[Kind, object] = {"hook": config.hook_targets, "ssh": config.ssh_url}
+        used: dict[Kind, object] = {"hook": config.uses_hook_key, "ssh": config.ssh_url}
         tls = None
         if config.tls_certificate and config.tls_key:
             tls = (config.tls_certificate, config.tls_key)

@@ -5,6 +5,9 @@ A repository is queued once, however often it is pushed to. After a failure, its
 1/30 of the time since the failures began. If several repositories fail and none succeeds, the
 receiver is considered down. The whole hook then pauses in the same way, and sends one event at a
 time.
+
+A mirror's update can succeed for all but a few refs. Its pause then ends with the next push, so
+that the other refs do not wait.
 """
 
 from collections import deque
@@ -14,6 +17,7 @@ from itertools import islice
 from math import inf
 
 from node.access.hooks import Hook
+from node.ports.mirrors import MirrorFailed
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 
@@ -21,6 +25,9 @@ AT_ONCE = 4
 PAUSE_S = 1.0
 """The shortest pause between events.
 It also follows a success, to slow a receiver that pushes on every event."""
+LASTING_PAUSE_S = 10.0
+"""The shortest pause after a mirror's failure that needs a person.
+Hosts lock out an address that keeps sending a wrong token."""
 PAUSE_S_MAX = 600.0
 PAUSE_SHARE = 1 / 30
 
@@ -36,11 +43,12 @@ class Failing:
 
     first_at: float
     last_at: float
+    pause_s_min: float = PAUSE_S
 
     @property
     def again_at(self) -> float:
         pause_s = PAUSE_SHARE * (self.last_at - self.first_at)
-        return self.last_at + min(PAUSE_S_MAX, max(PAUSE_S, pause_s))
+        return self.last_at + min(PAUSE_S_MAX, max(self.pause_s_min, pause_s))
 
 
 @dataclass(slots=True, weakref_slot=True)
@@ -65,6 +73,8 @@ class Waiting:
     copy: Copy
     since_at: float
     failing: Failing | None = None
+    paused_up_to: float = inf
+    """A version above this one ends the pause of ``failing``."""
 
 
 class Backlog:
@@ -86,6 +96,8 @@ class Backlog:
         It is cleared when an event of the same repository has been handled."""
         self.peer_trouble = ""
         """The ``trouble`` of a peer, as of the last query."""
+        self.failures: dict[RepoId, tuple[MirrorFailed, float]] = {}
+        """Of a mirror, the last failure of each waiting repository, and its time."""
         self.sent_at = -inf
         self._troubled: RepoId | None = None
         self._resting: dict[RepoId, float] = {}
@@ -104,6 +116,16 @@ class Backlog:
             self.waiting or self.sending or any(until > now for until in self._resting.values())
         )
 
+    def follow(self, hook: Hook) -> None:
+        """Takes the hook's present record.
+        A change of a mirror, such as a new token, ends its pauses."""
+        if hook.is_mirror and hook != self.hook:
+            for repository in self.failures:
+                self.waiting[repository].failing = None
+            self.failures = {}
+            self.accepted()
+        self.hook = hook
+
     def moved(self, repository: RepoId, version: int, copy: Copy, now: float) -> None:
         waiting = self.waiting.setdefault(repository, Waiting(version, copy, now))
         waiting.version = version
@@ -112,6 +134,7 @@ class Backlog:
     def seen(self, repository: RepoId, version: int, now: float) -> None:
         """Records that some node has handled all events up to this version."""
         waiting = self.waiting.pop(repository, None)
+        self.failures.pop(repository, None)
         self._resting[repository] = now + PAUSE_S
         if waiting is not None and waiting.version > version:
             self.waiting[repository] = Waiting(waiting.version, waiting.copy, now)
@@ -128,6 +151,7 @@ class Backlog:
         for repository in moved:
             del self.waiting[repository]
             del page[repository]
+            self.failures.pop(repository, None)
             if repository == self._troubled:
                 self.trouble = ""
         self._cursor = first + len(page)
@@ -151,7 +175,7 @@ class Backlog:
             waiting = self.waiting.get(repository)
             if not waiting or repository in self._resting or repository in self.sending:
                 continue
-            failing = waiting.failing
+            failing = waiting.failing if waiting.version <= waiting.paused_up_to else None
             if failing and (paused or now < failing.again_at):
                 continue
             if mine(repository, waiting.copy.voters):
@@ -187,3 +211,23 @@ class Backlog:
             waiting.failing = Failing(waiting.failing.first_at if waiting.failing else now, now)
         self.trouble = reason
         self._troubled = repository
+
+    def mirror_failed(
+        self, repository: RepoId, version: int, failure: MirrorFailed, now: float
+    ) -> None:
+        """Records that a mirror's update to ``version`` has failed, or has left refs behind."""
+        waiting = self.waiting.get(repository)
+        if waiting is None:  # another node has finished the update
+            return
+        self.failures[repository] = (failure, now)
+        if failure.cause.concerns_repository:
+            self.accepted()
+            self.failed(repository, str(failure), now)
+            self._resting[repository] = now + PAUSE_S
+            waiting.paused_up_to = version
+        else:
+            self.refused(repository, str(failure), now)
+            waiting.paused_up_to = inf
+        if not failure.cause.is_transient:
+            for failing in filter(None, (waiting.failing, self._failing)):
+                failing.pause_s_min = LASTING_PAUSE_S

@@ -100,7 +100,7 @@ class Backlogs:
                 del self._all[backlog.id]
                 self._recent.pop(backlog.id, None)
             elif hook and backlog.waiting:
-                backlog.hook = hook
+                backlog.follow(hook)
                 busy.append(backlog)
 
         pages = {}
@@ -118,9 +118,11 @@ class Backlogs:
             default=default,
         )
 
-    def oldest_s(self, now: float) -> float:
-        """Returns the seconds since this node learned of the oldest undelivered event."""
-        firsts = (next(iter(backlog.waiting.values())) for backlog in self if backlog.waiting)
+    def oldest_s(self, now: float, *, mirrors: bool = False) -> float:
+        """Returns the seconds since this node learned of the oldest undelivered event, among the
+        webhooks or among the mirrors."""
+        backlogs = (each for each in self if each.waiting and each.hook.is_mirror == mirrors)
+        firsts = (next(iter(backlog.waiting.values())) for backlog in backlogs)
         return max((now - waiting.since_at for waiting in firsts), default=0.0)
 
     def waiting(self, hook_ids: Iterable[str] | None) -> list[Backlog]:

@@ -219,7 +219,7 @@ class Delivery:
                 body = slack.message(
                     f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}."
                 )
-            case None:
+            case _:
                 body = msgspec.json.encode(
                     {"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}}
                 )

@@ -146,7 +146,7 @@ class EventHistory:
         checked too."""
         early = await self._search(at_ms - DISORDER_MS, newest)
         found = newest if early == newest else await self._search(at_ms, newest)
-        async for change in self._changes(max(early, found - PAGE), found):
+        async for change in self.changes(max(early, found - PAGE), found):
             if _requested_ms(change) >= at_ms:
                 return change.base.version
         return found
@@ -169,7 +169,7 @@ class EventHistory:
     async def arrival(self, start: int, end: int, is_foreign: Callable[[str], bool]) -> int:
         """Returns the version before the last rename away from a foreign name, or ``start`` if
         there is no such rename."""
-        async for change in self._changes(start, end):
+        async for change in self.changes(start, end):
             label = change.requests[0].label
             if label and is_foreign(Event.of(label.text).previous):
                 start = change.base.version
@@ -189,7 +189,7 @@ class EventHistory:
         moved = Movement(start, end, deleted=start < deleted_at)
         updates = 0
         after = end - 1 if deleted_at == end else max(start, deleted_at)
-        async for change in self._changes(after, min(end, after + CHANGES_MAX)):
+        async for change in self.changes(after, min(end, after + CHANGES_MAX)):
             moved.apply(change, is_reported)
             moved.changes_left_out = end - change.position.version
             updates += change.update_count
@@ -197,7 +197,7 @@ class EventHistory:
                 break
         return moved
 
-    async def _changes(self, after: int, last: int) -> AsyncIterator[Change]:
+    async def changes(self, after: int, last: int) -> AsyncIterator[Change]:
         while after < last:
             for change in await self._page(after, min(PAGE, last - after)):
                 after += 1

@@ -5,6 +5,10 @@ hook misses a later push. A hook that appears with an earlier creation time, as 
 makes the follower read again from that time. A checkpoint lets a restarted node skip the
 repositories that have neither changed nor have an event waiting.
 
+A new mirror also needs the repositories that have not changed. A *scan* reads the whole journal for
+the mirrors, a few pages in each round, so that no new push waits for it. A node scans when it
+starts, and when a mirror is added or changed.
+
 Voters read at different moments, so one may queue an event that the voter who must send it has
 passed over. The first one then keeps asking for the event's cursor, and that makes the second one
 queue it too.
@@ -15,6 +19,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from node.access import hook_rights
 from node.access.hooks import PREFIX, Hook
+from node.access.mirrors import has_mirrors
 from node.access.records import tag_of
 from node.common.bounded_dict import BoundedDict
 from node.hooks.backlog import id_of
@@ -29,6 +34,8 @@ from node.protocol.model.refs import RefTable
 from node.replica.parts import ClusterView, Environment
 
 PAGE = 256
+SCANNED_PAGES_MAX = 8
+"""The number of pages that a scan reads in one round."""
 READS_MAX = 1000
 """The number of recent reads whose time is remembered.
 For an earlier time, the whole journal is read again."""
@@ -64,6 +71,14 @@ class Follower:
         """Whether some changes were read while a record, which may be a hook, was unreadable."""
         self._asked = BoundedDict[CursorKey, int](EXAMINED_MAX)
         """The versions that peers are waiting for."""
+        self._scanned: int | None = None
+        """The last sequence number that the running scan has read."""
+        self._needs_scan = True
+
+    @property
+    def is_scanning(self) -> bool:
+        """Whether some repositories may not have been queued for their mirrors yet."""
+        return self._needs_scan or self._scanned is not None
 
     async def resume(self) -> None:
         """Continues from the stored checkpoint, unless it belongs to another journal or to a later
@@ -91,6 +106,7 @@ class Follower:
         self._sequence = 0
         self._tags = None
         self._reads.clear()
+        self._needs_scan = True
 
     def asked(self, waiting: Iterable[tuple[str, RepoId, int]]) -> None:
         """Notes the events that a peer is waiting for, as (hook, repository, version)."""
@@ -116,9 +132,24 @@ class Follower:
             more = len(rows) == PAGE
             self._reads.append((self._env.clock.wall_ms(), sequence))
         await self._queue_asked()
+        await self._scan()
+
+    async def _scan(self) -> None:
+        if self._scanned is None and self._needs_scan:
+            self._needs_scan = False
+            if has_mirrors(self._access.state):
+                self._scanned = 0
+        for _ in range(SCANNED_PAGES_MAX):
+            if self._scanned is None:
+                return
+            sequence, rows = await self._journal.changed(self._scanned, PAGE)
+            mirrors = [(row, _mirrors(self._hooks_of(row))) for row in rows]
+            await self._queue([each for each in mirrors if each[1]], self._scanned)
+            self._scanned = sequence if len(rows) == PAGE else None
 
     def _rewind(self) -> None:
-        """Goes back to the creation time of each hook that has appeared since the last call."""
+        """Goes back to the creation time of each hook that has appeared since the last call, and
+        asks for a scan if a mirror has changed."""
         access = self._access.state
         old = self._tags
         new = self._access.refs
@@ -128,12 +159,10 @@ class Follower:
             self._unreadable = False
             self.begin_again()
         elif old is not None and old is not new:
-            added = (
-                tag
-                for tag in new.keys_changed_since(old)
-                if tag.startswith(tag_of(PREFIX)) and tag not in old
-            )
-            times = [hook.since for hook in map(access.value, added) if isinstance(hook, Hook)]
+            tags = (tag for tag in new.keys_changed_since(old) if tag.startswith(tag_of(PREFIX)))
+            changed = {tag: hook for tag in tags if isinstance(hook := access.value(tag), Hook)}
+            self._needs_scan |= any(hook.is_mirror for hook in changed.values())
+            times = [hook.since for tag, hook in changed.items() if tag not in old]
             if times:
                 since = min(times)
                 while self._reads and self._reads[-1][0] >= since:
@@ -190,3 +219,7 @@ class Follower:
                         self._backlogs.moved(
                             name, hook, row.repository, version, copy, self._env.clock.now()
                         )
+
+
+def _mirrors(hooks: Mapping[str, Hook]) -> dict[str, Hook]:
+    return {name: hook for name, hook in hooks.items() if hook.is_mirror}

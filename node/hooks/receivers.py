@@ -93,7 +93,7 @@ class HttpReceivers:
                 return Reception(
                     answer.status,
                     f"the receiver answered {answer.status}{redirect}",
-                    _retry_after_s(answer.headers),
+                    retry_after_s(answer.headers),
                 )
         except aiohttp.ClientHttpProxyError as error:
             if not _is_proxy_failure(error.status):
@@ -122,27 +122,32 @@ class HttpReceivers:
         return self._session
 
     def _reason(self, error: Exception, *, proxied: bool) -> str:
-        match error:
-            case TimeoutError():
-                return f"the receiver did not answer within {self._answer_s:g} s"
-            case aiohttp.ClientHttpProxyError():
-                return f"the tunnel was refused with {error.status}"
-            case aiohttp.ClientProxyConnectionError():
-                return "the connection to the proxy failed"
-            case aiohttp.ClientConnectorCertificateError():
-                return (
-                    "the receiver's certificate is not trusted; "
-                    "set SSL_CERT_FILE on the nodes to trust its CA"
-                )
-            case aiohttp.ClientSSLError():
-                return "TLS with the receiver failed"
-            case aiohttp.ClientConnectorDNSError() if proxied:
-                return "the proxy's host name cannot be resolved"
-            case aiohttp.ClientConnectorDNSError():
-                return "the receiver's host name cannot be resolved"
-            case aiohttp.ClientConnectorError() | ValueError():
-                return "the connection to the receiver failed"
-        return "the receiver did not send an HTTP response"
+        return failure_of(error, "receiver", self._answer_s, proxied=proxied)
+
+
+def failure_of(error: Exception, host: str, waited_s: float, *, proxied: bool) -> str:
+    """Says why a request got no response. ``host`` is the word for the other side."""
+    match error:
+        case TimeoutError():
+            return f"the {host} did not answer within {waited_s:g} s"
+        case aiohttp.ClientHttpProxyError():
+            return f"the tunnel was refused with {error.status}"
+        case aiohttp.ClientProxyConnectionError():
+            return "the connection to the proxy failed"
+        case aiohttp.ClientConnectorCertificateError():
+            return (
+                f"the {host}'s certificate is not trusted; "
+                "set SSL_CERT_FILE on the nodes to trust its CA"
+            )
+        case aiohttp.ClientSSLError():
+            return f"TLS with the {host} failed"
+        case aiohttp.ClientConnectorDNSError() if proxied:
+            return "the proxy's host name cannot be resolved"
+        case aiohttp.ClientConnectorDNSError():
+            return f"the {host}'s host name cannot be resolved"
+        case aiohttp.ClientConnectorError() | ValueError():
+            return f"the connection to the {host} failed"
+    return f"the {host} did not send an HTTP response"
 
 
 class _TunnelForbidden(Exception):
@@ -168,7 +173,7 @@ def _may_be_the_proxys(reception: Reception, url: str) -> bool:
     )
 
 
-def _retry_after_s(headers: Mapping[str, str]) -> float:
+def retry_after_s(headers: Mapping[str, str]) -> float:
     """Parses ``Retry-After`` (RFC 9110, 10.2.3) as seconds, or as a date on the receiver's clock.
     Returns 0 if unusable."""
     value = headers.get("Retry-After", "").strip()

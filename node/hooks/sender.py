@@ -5,10 +5,13 @@ A round queues the changed repositories (``follower.py``), and asks their voters
 progress (cursors). Each repository's preferred voter (C7) sends the remaining events, once a
 majority of the voters has reported its cursors. If two nodes both consider themselves preferred, an
 event is sent twice. Cursors are keyed by id, whereas hook patterns apply to the current name.
+
+Push mirrors are scheduled in the same way. They have slots of their own, because an update can take
+hours.
 """
 
 import asyncio
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
@@ -18,6 +21,7 @@ from msgspec import structs
 
 from node.access import hook_rights
 from node.access.hooks import Hook
+from node.access.mirrors import has_mirrors
 from node.access.terms import Term
 from node.catalog.restoration import held_back, holds_webhooks
 from node.common.tasks import Tasks
@@ -27,10 +31,13 @@ from node.hooks.cursors import Cursors
 from node.hooks.delivery import AccessRecords, Delivery, Superseded
 from node.hooks.exchange import Exchange
 from node.hooks.follower import Follower
+from node.hooks.mirrors.delivery import MirrorDelivery
+from node.hooks.mirrors.reports import reports_of
 from node.hooks.pauses import Pauses
 from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
-from node.protocol.messages import HookCursor, HookCursorPage, HookCursors
+from node.ports.mirrors import Cause, MirrorFailed
+from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, MirrorReport
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
@@ -42,6 +49,11 @@ AT_ONCE = 16
 """The maximum number of concurrent deliveries."""
 FAILING_AT_ONCE = 8
 """Failing hooks have this lower limit, so hanging receivers cannot use every slot."""
+MIRRORS_AT_ONCE = 8
+FAILING_MIRRORS_AT_ONCE = 4
+"""The same two limits for the updates of mirrors."""
+REPORT_S = 1.5
+"""How long a report on mirrors waits for this node to read the newest changes."""
 UPKEEP_S = 60.0
 """The interval at which a node stores its checkpoint, and looks for the cursors of removed
 hooks."""
@@ -63,6 +75,9 @@ class Sender:
         edges: HookEdges,
     ) -> None:
         self.delivery = Delivery(env, storage, cluster, replicas, access, edges)
+        self.mirrors = MirrorDelivery(env, storage, cluster, replicas, access, edges)
+        self.has_mirrors = False
+        """Whether the last round has found any mirror."""
         self.backlogs = Backlogs()
         self._cursors = Cursors(edges.file)
         self._pauses = Pauses()
@@ -87,14 +102,19 @@ class Sender:
         self._has_hooks = False
         self._follows = False
         """Whether the last round has read the journal."""
+        self._following = asyncio.Lock()
+        """Held while the follower reads, which a round and a report both make it do."""
         self._upkeep_at = 0.0
 
     async def run(self) -> None:
         """Runs until cancelled."""
         while True:
             self._records_changed.clear()
+            for backlog in self._ready:
+                backlog.turns.clear()
+            self._ready = []
             try:
-                if not await self._follow_hooks():
+                if not await self._follow():
                     await self._records_changed.wait()
                     continue
                 await self._round()
@@ -111,20 +131,37 @@ class Sender:
         self._ready = []
         await self._tasks.end()
         await self._receivers.close()
+        await self.mirrors.close()
         await self._cursors.save()
         if self._has_hooks:
             with suppress(NodeError):
                 await self._follower.save()
 
-    def oldest_s(self) -> float | None:
+    def oldest_s(self, *, mirrors: bool = False) -> float | None:
         """Returns the seconds since this node learned of the oldest undelivered event, or ``None``
         if it knows of none, but cannot look for new ones."""
-        oldest_s = self.backlogs.oldest_s(self._env.clock.now())
+        oldest_s = self.backlogs.oldest_s(self._env.clock.now(), mirrors=mirrors)
         is_informed = self._follows if self._has_hooks else self._access.known
+        if mirrors and self.has_mirrors and self._follower.is_scanning:
+            is_informed = False
         return oldest_s if oldest_s or is_informed else None
+
+    def failing_mirrors(self) -> Counter[Cause]:
+        """Counts the mirrors that are behind, by why this node does not update them."""
+        counts = Counter[Cause]()
+        for backlog in self.backlogs.waiting(None):
+            if backlog.hook.is_mirror:
+                hold = self.mirrors.hold(backlog.name, backlog.hook)
+                failures = [hold] if hold else (each for each, _ in backlog.failures.values())
+                counts.update({each.cause for each in failures})
+        return counts
 
     async def page(self, asked: HookCursors) -> HookCursorPage:
         """Answers a peer's query."""
+        if asked.with_mirrors:
+            reports = await self._mirror_reports(asked.hook_ids or ())
+            empty = HookCursorPage("", 0, (), more=False, hooks="")
+            return empty if reports is None else structs.replace(empty, mirrors=reports)
         self._follower.asked(asked.events or ())
         return self._with_status(await self.exchange.page(asked), asked)
 
@@ -138,6 +175,27 @@ class Sender:
         if not hook_ids:
             return ()
         return await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
+
+    async def mirror_reports(self, hook_ids: Sequence[str]) -> list[Sequence[MirrorReport]]:
+        """Returns the reports of each node that knows what these mirrors lack."""
+        question = HookCursors(hook_ids=tuple(hook_ids), with_mirrors=True)
+        own, pages = await asyncio.gather(self.page(question), self.exchange.ask_all(question))
+        return [page.mirrors for page in (own, *pages) if isinstance(page.mirrors, tuple)]
+
+    async def _mirror_reports(self, hook_ids: Sequence[str]) -> tuple[MirrorReport, ...] | None:
+        """Reads the newest records and changes first. Otherwise a mirror would look current for up
+        to a round after a push. Returns ``None`` if this node cannot tell."""
+        following = self._tasks.spawn(self._follow_newest())
+        await asyncio.wait([following], timeout=REPORT_S)
+        if not following.done() or following.cancelled() or not following.result():
+            return None
+        reports = tuple(reports_of(self.backlogs.waiting(hook_ids), self._env.clock.now()))
+        return None if self._follower.is_scanning else reports
+
+    async def _follow_newest(self) -> bool:
+        with suppress(NodeError):
+            return await self._access.try_refresh() and await self._follow()
+        return False
 
     async def copy_cursors(self, repository: RepoId, voters: Collection[NodeId]) -> bool:
         """Fetches the cursors of a repository that is moving to this node.
@@ -169,16 +227,22 @@ class Sender:
             return held_back("events wait")
         return self._pauses.reason(hook_id, self._now_ms())
 
+    def _obstacle(self, backlog: Backlog) -> str:
+        """Returns why this node cannot send to a hook, or an empty string."""
+        if not backlog.hook.is_mirror:
+            return self.delivery.obstacle(backlog.hook)
+        if self.mirrors.suspects_rollback:
+            return "this node is checking whether the cluster was rolled back"
+        return str(self.mirrors.hold(backlog.name, backlog.hook) or "")
+
     def _now_ms(self) -> int:
         return self._env.clock.wall_ms()
 
     def _with_status(self, page: HookCursorPage, asked: HookCursors) -> HookCursorPage:
         hook_ids = asked.hook_ids or None
         backlogs = self.backlogs.waiting(hook_ids)
-        troubles = (
-            (backlog.id, self.delivery.obstacle(backlog.hook) or backlog.trouble)
-            for backlog in backlogs
-        )
+        backlogs = [backlog for backlog in backlogs if not backlog.hook.is_mirror]
+        troubles = ((each.id, self._obstacle(each) or each.trouble) for each in backlogs)
         page = structs.replace(
             page,
             troubles=tuple(each for each in troubles if each[1]),
@@ -190,10 +254,20 @@ class Sender:
 
     # ------------------------------------------------------------ between rounds
 
+    async def _follow(self) -> bool:
+        """Queues the repositories that have changed. Returns whether the cluster has any hook."""
+        async with self._following:
+            if not await self._follow_hooks():
+                return False
+            self._replicas.check()
+            await self._follower.follow()
+            return True
+
     async def _follow_hooks(self) -> bool:
         """Returns whether the cluster has any hook.
         It opens the file for the first hook, and empties it after the last."""
         has_hooks = any(self._access.state.find(Term.KIND, "hook"))
+        self.has_mirrors = has_hooks and has_mirrors(self._access.state)
         if has_hooks and not self._has_hooks:
             await self._follower.resume()
         if await self.exchange.follow(self._access.state):
@@ -213,7 +287,8 @@ class Sender:
         now = self._env.clock.now()
         if now >= self._upkeep_at:
             self._upkeep_at = now + UPKEEP_S
-            await self._follower.save()
+            async with self._following:
+                await self._follower.save()
             await self._cursors.prune(self._may_exist)
 
     def _may_exist(self, hook_id: str) -> bool:
@@ -223,11 +298,6 @@ class Sender:
     # ------------------------------------------------------------ sending
 
     async def _round(self) -> None:
-        for backlog in self._ready:
-            backlog.turns.clear()
-        self._ready = []
-        self._replicas.check()
-        await self._follower.follow()
         examined = self.backlogs.examine(self._access.state, self._env.clock.now())
         if not examined:
             return
@@ -282,7 +352,7 @@ class Sender:
         now = self._env.clock.now()
         due = {}
         for backlog, page in examined.items():
-            if self.paused(backlog.id) or self.delivery.obstacle(backlog.hook):
+            if self.paused(backlog.id) or self._obstacle(backlog):
                 continue
             turns = backlog.due(page, mine, now)
             if turns:
@@ -302,9 +372,18 @@ class Sender:
 
     def _start(self) -> None:
         """Starts deliveries up to the limits, rotating among the hooks."""
-        while len(self._sending) < AT_ONCE:
-            room = sum(backlog.fails for backlog in self._sending) < FAILING_AT_ONCE
+        self._fill(AT_ONCE, FAILING_AT_ONCE, mirrors=False)
+        self._fill(MIRRORS_AT_ONCE, FAILING_MIRRORS_AT_ONCE, mirrors=True)
+
+    def _fill(self, slots: int, failing_slots: int, *, mirrors: bool) -> None:
+        while True:
+            sending = [each for each in self._sending if each.hook.is_mirror == mirrors]
+            if len(sending) >= slots:
+                return
+            room = sum(backlog.fails for backlog in sending) < failing_slots
             for backlog in self._ready:
+                if backlog.hook.is_mirror != mirrors:
+                    continue
                 if (backlog.fails and not room) or self.paused(backlog.id):
                     continue
                 turn = backlog.next_turn()
@@ -353,6 +432,9 @@ class Sender:
         if cursor.seen >= version:
             self.backlogs.seen(cursor, self._env.clock.now())
             return
+        if backlog.hook.is_mirror:
+            await self._update_mirror(backlog, cursor, version)
+            return
         result = await self.delivery.deliver(
             backlog.name, backlog.hook, repository, cursor.taken, version
         )
@@ -374,4 +456,40 @@ class Sender:
                     reason=reception.summary,
                 )
             backlog.refused(repository, reception.summary, self._env.clock.now())
+            self._pauses.refused(backlog.id, reception, self._now_ms())
+
+    async def _update_mirror(self, backlog: Backlog, cursor: HookCursor, version: int) -> None:
+        repository = cursor.repository
+        mirror = backlog.hook
+        try:
+            taken = await self.mirrors.deliver(
+                backlog.name, mirror, repository, cursor.taken, version
+            )
+        except MirrorFailed as error:
+            failure = error.with_traceback(None)
+        except NodeError as error:
+            failure = MirrorFailed(
+                Cause.NODE_FAILED, f"{self._env.config.me} cannot read the repository: {error}"
+            )
+        else:
+            backlog.accepted()
+            await self.exchange.merge(
+                [HookCursor(backlog.id, repository, taken, max(taken, version))]
+            )
+            return
+
+        if mirror != backlog.hook:
+            raise Superseded
+        earlier, _ = backlog.failures.get(repository, (None, 0))
+        if earlier is None or earlier.cause is not failure.cause:
+            log.warning(
+                "mirror not updated",
+                hook=backlog.name,
+                repository=repository,
+                code=failure.cause.value,
+                reason=str(failure),
+            )
+        backlog.mirror_failed(repository, version, failure, self._env.clock.now())
+        if failure.retry_after_s:
+            reception = Reception(0, str(failure), failure.retry_after_s)
             self._pauses.refused(backlog.id, reception, self._now_ms())

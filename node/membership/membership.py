@@ -130,6 +130,7 @@ class Membership:
         self._rejoining: Rejoining | None = None
         self._task: asyncio.Task[None] | None = None
         self._operator_lock = asyncio.Lock()
+        self._on_losses: list[Callable[[], Awaitable[None]]] = []
 
     @property
     def _others(self) -> tuple[NodeId, ...]:
@@ -571,6 +572,10 @@ class Membership:
             "whatever only other nodes held is lost"
         )
 
+    def subscribe_to_losses(self, accepted: Callable[[], Awaitable[None]]) -> None:
+        """``accepted`` is called before a rejoin that may give up pushes."""
+        self._on_losses.append(accepted)
+
     async def rejoin_from(self, sources: frozenset[NodeId]) -> None:
         """Rejoins from members chosen by an operator, even if they are a minority. Data missing
         from those members is lost.
@@ -581,6 +586,8 @@ class Membership:
         async with self._operator_lock:
             self.plan(sources, accept_loss=True)
             log.warning("operator chose what to rejoin from", sources=sorted(sources))
+            for accepted in self._on_losses:
+                await accepted()
             if self._epochs.member_record.state is MemberState.MEMBER and not self._flagging:
                 self.restorer.sources = sources
                 return

@@ -4,6 +4,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple, Protocol
 
+from node.ports.mirrors import MirrorEdges
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import RepoId
 
@@ -77,6 +78,7 @@ class HookEdges:
 
     keys: Callable[[], Sequence[bytes]]
     """Returns ``hook_key`` and, during a rotation, the new key.
-    Returns a single empty key if ``hook_targets`` is unset."""
+    Returns a single empty key if neither ``hook_targets`` nor ``mirror_targets`` is set."""
     receivers: Receivers
     file: CursorFile
+    mirrors: MirrorEdges

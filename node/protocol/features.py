@@ -65,6 +65,7 @@ class Feature(Enum):
     TAKEOVERS = 6, "holding a restored cluster back until it takes over"
     BACKUP_STORES = 6, "backups in a bucket, and encrypted backups"
     BACKUP_SCHEDULES = 6, "backup schedules that the cluster stores and runs"
+    PUSH_MIRRORS = 6, "push mirrors"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

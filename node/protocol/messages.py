@@ -953,6 +953,8 @@ class HookCursors:
     events: tuple[tuple[str, RepoId, int], ...] | Unset = UNSET
     """The cursors to return, as (hook, repository, the version that the asking node is waiting
     for)."""
+    with_mirrors: bool | Unset = UNSET
+    """Asks for ``HookCursorPage.mirrors``. Requires ``Feature.PUSH_MIRRORS``."""
 
     def __post_init__(self) -> None:
         for _, repository, _ in self.events or ():
@@ -987,6 +989,32 @@ class HookPause:
     reason: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class MirrorConflict:
+    """A ref that somebody else has moved at a mirror's target."""
+
+    id: str
+    ref: str
+    oid: str
+    """Its value at the target, or zeros if it was deleted."""
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorReport:
+    """A repository with changes that a mirror's target lacks, and why its last update has failed on
+    the answering node. For display only."""
+
+    hook: str
+    repository: RepoId
+    waited_s: float
+    revision: str = ""
+    """Identifies the state of the mirror's record with which the update has failed."""
+    cause: str = ""
+    problem: str = ""
+    problem_age_s: float = 0.0
+    conflicts: tuple[MirrorConflict, ...] = ()
+
+
 class HookCursorPage(Struct, frozen=True):
     """The reply to ``HookCursors``.
     ``run`` names the answering process, and ``reached`` is the next request's ``since``."""
@@ -1003,6 +1031,8 @@ class HookCursorPage(Struct, frozen=True):
     waiting: tuple[tuple[str, RepoId, float], ...] | Unset = UNSET
     """The oldest events queued on the answering node, as (hook, repository, age in seconds).
     For display only."""
+    mirrors: tuple[MirrorReport, ...] | Unset = UNSET
+    """Unset unless it was asked for, and the answering node knows what its mirrors lack."""
 
 
 AnyDownload = Download | DownloadFile

@@ -10,6 +10,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Literal
 
+from node.ports import mirrors
 from node.replica.transactions.times import PHASES
 from node.service.degradation import Cause
 
@@ -354,6 +355,22 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
                 "hook_oldest_seconds",
                 "Age of the oldest event that waits for its receiver. Absent if unknown.",
             )
+        ),
+        counter(
+            "mirror_updates_total",
+            "Attempts to update the target of a push mirror, summed over all mirrors.",
+            result=("ok", "failed"),
+        ),
+        optional(
+            gauge(
+                "mirror_lag_seconds",
+                "Age of the oldest change that a push mirror's target lacks. Absent if unknown.",
+            )
+        ),
+        gauge(
+            "mirrors_failing",
+            "Push mirrors that are behind, by the cause of their last error on this node.",
+            cause=tuple(cause.value for cause in mirrors.Cause),
         ),
         counter(
             "dropped_total",

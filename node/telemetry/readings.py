@@ -22,6 +22,7 @@ from node.membership.membership import Membership
 from node.peers.catalog import Catalog
 from node.peers.outpost_view import OutpostView
 from node.peers.peers import Peers
+from node.ports import mirrors
 from node.replica.alarms import Alarms
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
@@ -150,6 +151,14 @@ def of_hooks(hooks: Sender) -> Iterator[Reading]:
     yield from each("hook_events_total", hooks.delivery.results)
     if (oldest_s := hooks.oldest_s()) is not None:
         yield Reading("hook_oldest_seconds", oldest_s)
+
+
+def of_mirrors(hooks: Sender) -> Iterator[Reading]:
+    yield from each("mirror_updates_total", hooks.mirrors.results)
+    if (lag_s := hooks.oldest_s(mirrors=True)) is not None:
+        yield Reading("mirror_lag_seconds", lag_s)
+    failing = hooks.failing_mirrors()
+    yield from each("mirrors_failing", {cause.value: failing[cause] for cause in mirrors.Cause})
 
 
 def of_backups(reports: Sequence[ScheduledBackup]) -> Iterator[Reading]:

@@ -41,7 +41,8 @@ PROTOCOL = [
         "Every interleaving is safe, within bounds",
         "simulation.exhaustive --seconds 2700 --workers 1",
         45,
-        "No violation. {} bounds were explored completely: {}. The other {} reached a limited depth",
+        "No violation. {} bounds were explored completely: {}. "
+        "The other {} reached a limited depth",
         (r"^\| \S+ \| complete ", r"^\| (?P<name>\S+) \| complete ", r"^\| \S+ \| incomplete"),
     ),
     Proof(

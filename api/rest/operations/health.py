@@ -126,6 +126,8 @@ class HealthRoutes:
             supported_level=state.levels.supported,
             hook_key=state.hook_key,
             hook_targets=list(state.hook_targets),
+            mirror_targets=list(state.mirror_targets),
+            has_mirrors=state.has_mirrors,
             open_to_network=state.open_to_network,
             ssh=state.ssh,
             history_whole=state.history_whole,

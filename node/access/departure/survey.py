@@ -238,12 +238,14 @@ class Survey:
         )
         fate: Fate = "stops" if stopped else "survives"
         patterns = ", ".join(sorted(stopped) or hook.repos) or "deleted repositories"
-        text = f"the webhook {short} to {hook.target}, for {patterns}"
+        text = f"the {hook.noun} {short} to {hook.shown_url}, for {patterns}"
         is_maker = hook.by in self.names
         serves_others = not (hook.repos and own.issuperset(hook.repos))
         if is_maker:
             text += f", which {self.name} created"
         surviving = [each for each in hook.repos if each not in stopped]
+        if is_maker and hook.is_mirror and not stopped:
+            text += f"; if its token is theirs, replace it: gitquorum push-mirror token {short}"
         if stopped and surviving:
             text += f"; it survives for {', '.join(surviving)}"
 
@@ -261,13 +263,14 @@ class Survey:
         elif serves_others and (is_maker or stopped - own):
             ownership = {"owned": True} if can_be_owned else {}
             handover = {name: {"by": self._successor, **ownership}}
+        command = "push-mirror" if hook.is_mirror else "hook"
         return Effect(
             fate=fate,
             kind="hook",
             record=name,
             name="",
             text=text,
-            command=f"gitquorum hook remove {short}" if revocation else "",
+            command=f"gitquorum {command} remove {short}" if revocation else "",
             revocation=revocation,
             handover=handover,
         )

@@ -10,6 +10,7 @@ from node.access.hooks import hook_name
 from node.access.protect import full_pattern
 from node.answers.access import AccessChanged
 from node.answers.hooks import HookList, HookMade, HookShown, HookTested
+from node.answers.mirrors import MirrorShown
 from node.client.errors import CommandError, Exit
 from node.client.repositories import parsed_name
 from node.client.rest import get, request
@@ -68,7 +69,7 @@ def add(
 ) -> None:
     """Add a webhook, and print its signing secret once."""
     wish = {
-        "name": _checked(name),
+        "name": checked_name(name),
         "url": receiver,
         "repos": [pattern.lower() for pattern in repos],
     }
@@ -116,7 +117,7 @@ def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
 
 def test(url: NodeUrl, name: Name, output: Output) -> None:
     """Send a test event, and show the receiver's response."""
-    tested = request(url, "POST", f"/hooks/{_checked(name)}/test", timeout_s=TEST_S).require(
+    tested = request(url, "POST", f"/hooks/{checked_name(name)}/test", timeout_s=TEST_S).require(
         f"the hook {name} was not tested", HookTested
     )
     output.result(tested, f"{name}: {tested['detail']}" if tested["ok"] else None)
@@ -127,7 +128,7 @@ def test(url: NodeUrl, name: Name, output: Output) -> None:
 def adopt(url: NodeUrl, name: Name, output: Output) -> None:
     """Take over a webhook from its creator, so that it belongs to its repositories and runs
     again."""
-    path = f"/hooks/{_checked(name)}/adopt"
+    path = f"/hooks/{checked_name(name)}/adopt"
     settled(
         write(url, "POST", path, check_with=LIST_COMMAND),
         f"the hook {name} was not adopted",
@@ -147,7 +148,7 @@ def remove(
     confirm(f"Remove the webhook {name}, its secret and its undelivered events?")
     url = url_of(context, node)
     settled(
-        write(url, "DELETE", f"/hooks/{_checked(name)}", check_with=LIST_COMMAND),
+        write(url, "DELETE", f"/hooks/{checked_name(name)}", check_with=LIST_COMMAND),
         f"the hook {name} was not removed",
         AccessChanged,
     )
@@ -167,13 +168,13 @@ def listed(url: str, repository: str = "") -> Iterator[HookShown]:
         query = {"cursor": cursor} if cursor else None
 
 
-def covered(hook: HookShown) -> str:
+def covered(hook: HookShown | MirrorShown) -> str:
     """Describes a hook's repositories, and the refs to which it is limited."""
     names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
     return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
 
 
-def _checked(name: str) -> str:
+def checked_name(name: str) -> str:
     parsed_name(hook_name, name)
     return name
 

@@ -153,8 +153,11 @@ def _rights_in(name: str, record: Record, renames: Mapping[str, str]) -> Iterato
         for issuer, subject in record.links.items():
             yield name, f"login at {issuer}: {subject}"
     if isinstance(record, Hook):
-        notifies = f"{name} notifies {record.target} of {' '.join(record.repos)}"
-        yield renames.get(record.by, record.by), notifies
+        repos = " ".join(record.repos)
+        sends = f"{name} notifies {record.target} of {repos}"
+        if record.is_mirror:
+            sends = f"{name} mirrors {repos} to {record.url}"
+        yield renames.get(record.by, record.by), sends
     if isinstance(record, RepositoryRecord) and record.visibility != "private":
         readers = EVERYBODY if record.public else ALL_ACCOUNTS
         yield readers, f"read on {name}"

@@ -18,6 +18,7 @@ Compared = Literal[
     "lfs_missing",
     "lfs_store",
     "lfs_store_problem",
+    "mirror_targets",
     "open_to_network",
     "pre_receive",
     "ssh",

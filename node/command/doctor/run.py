@@ -33,6 +33,7 @@ from node.command.doctor import (
     leftovers,
     lfs,
     machine,
+    mirrors,
     network,
     nodes,
     outposts,
@@ -84,6 +85,7 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     disks.disks_encrypted,
     settings.same_program,
     webhooks.same_hooks,
+    mirrors.same_targets,
     nodes.history,
     clocks.clocks_agree,
     lfs.large_files,
@@ -254,6 +256,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += restoration.taken_over(statuses)
     found += lfs.never_uploaded(statuses)
     found += webhooks.hooks_run(statuses)
+    found += mirrors.mirrors_run(statuses)
     found += backups.scheduled_backups(statuses)
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)

@@ -41,7 +41,7 @@ def node_configuration(node: ClusterNode) -> Check:
     except (ValueError, OSError) as error:
         return Check("configuration", "problem", f"{node.config}: {plain(error)}", _edit(node))
     try:
-        if config.hook_targets:
+        if config.uses_hook_key:
             read_hook_key(config.hook_key)
     except KeyRefused as error:
         return Check("configuration", "problem", str(error), "docs/use/webhooks.md, For operators")

@@ -41,7 +41,7 @@ def same_hooks(statuses: Statuses) -> list[Check]:
         # The file is on another machine, or the configuration check reports it.
         with suppress(ValueError, OSError):
             config = StoredConfig.from_file(node.config)
-            if config.hook_targets:
+            if config.uses_hook_key:
                 files[node] = read_hook_key(config.hook_key)
     causes = {mark: cause for key in files.values() for mark, cause in _resaved(key).items()}
     saved = grouped({node: fingerprint(key) for node, key in files.items()})

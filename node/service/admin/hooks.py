@@ -1,9 +1,12 @@
 """Adds, changes, lists, tests and removes webhooks.
-A hook is an access record; ``node/hooks`` sends its events."""
+A hook is an access record; ``node/hooks`` sends its events. ``mirrors.py`` uses the methods that
+find and write records. Neither kind of hook is visible as the other."""
 
 import asyncio
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import islice
 
 import msgspec
@@ -96,9 +99,26 @@ class HookService:
     ) -> NewHook:
         """Adds a hook. For ``fields``, see ``update``.
         Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
+        completed = partial(self._with_fields, fields={"url": url, **fields})
+        hook, outcome = await self.create(by, name, url, repos, format_, completed)
+        return NewHook(self._sender.delivery.secret(hook_name(name), hook), hook, outcome)
+
+    async def create(
+        self,
+        by: Credential,
+        name: str,
+        url: str,
+        repos: Sequence[str],
+        format_: Format | None,
+        completed: Callable[[Hook], Hook],
+        probe: Callable[[Hook], Awaitable[None]] | None = None,
+    ) -> tuple[Hook, Outcome]:
+        """Writes a new record, to which ``completed`` adds the fields of its kind. ``probe`` is
+        called once the caller's rights and the record have been checked, and may refuse it."""
         if self._access.open:
+            kind = "push mirrors" if format_ == "mirror" else "webhooks"
             raise RecordRefused(
-                "webhooks need access control, which this cluster does not use: "
+                f"{kind} need access control, which this cluster does not use: "
                 'set access = "tokens"'
             )
         record = hook_name(name)
@@ -142,15 +162,19 @@ class HookService:
                 )
                 hook = msgspec.structs.replace(hook, owned=True, deleted=past)
             _check_room(access, hook, level)
-            made[:] = [self._with_fields(hook, {"url": url, **fields})]
+            made[:] = [completed(hook)]
             return {record: made[0]}
 
         needed = _admin_of(
             [*map(check_pattern, repos), *(each.partition("/")[0] for each in absent)]
         )
-        outcome = await self._edits.change(by, needed or {SELF: Right.ADMIN}, wished)
+        needed = needed or {SELF: Right.ADMIN}
+        if probe:
+            await self._edits.change(by, needed, wished, dry_run=True)
+            await probe(made[0])
+        outcome = await self._edits.change(by, needed, wished)
         assert outcome is not None, "a new hook is always a change"
-        return NewHook(self._sender.delivery.secret(record, made[0]), made[0], outcome)
+        return made[0], outcome
 
     async def _absent(self, by: Credential, repos: Sequence[str]) -> dict[str, int]:
         """Returns the names that no repository has. The hook goes to the next repository of such a
@@ -180,13 +204,24 @@ class HookService:
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
-        _, record, found = await self._find_whole(by, name)
 
-        def wished(access: AccessState, who: Who) -> Changed:
-            hook = _same(access, record, found)
+        def edit(hook: Hook, who: Who) -> Hook:
             changed = self._with_fields(hook, fields)
             if hook.owned and changed.url != hook.url:
                 changed = msgspec.structs.replace(changed, by=_maker(who))
+            return changed
+
+        return await self.change(by, name, edit)
+
+    async def change(
+        self, by: Credential, name: str, edit: Callable[[Hook, Who], Hook], *, mirror: bool = False
+    ) -> Outcome | None:
+        """Applies ``edit`` to a record, all of which the caller must manage."""
+        _, record, found = await self._find_whole(by, name, mirror=mirror)
+
+        def wished(access: AccessState, who: Who) -> Changed:
+            hook = _same(access, record, found)
+            changed = edit(hook, who)
             return {} if changed == hook else {record: changed}
 
         return await self._edits.change(
@@ -199,7 +234,7 @@ class HookService:
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
-        _, record, found = await self._find(by, name)
+        _, record, found = await self.find(by, name)
 
         def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
@@ -238,6 +273,24 @@ class HookService:
     ) -> HookStates:
         """Returns a page of the hooks that the caller may see, or all of those that cover
         ``repository``."""
+        states = HookStates()
+        hooks, states.next = await self.visible(by, repository, after, limit)
+        access = self._access.state
+        hook_ids = [id_of(*each) for each in hooks]
+        elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
+        progress = HookReports(
+            self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ()
+        )
+        for number, each in enumerate(hooks, start=1):
+            states.append(progress.state(access, *each, self._access.now))
+            if number % STATES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return states
+
+    async def visible(
+        self, by: Credential, repository: str, after: str, limit: int, *, mirrors: bool = False
+    ) -> tuple[list[Named], str | None]:
+        """Returns the records for ``states``, by name, and the cursor of the next page."""
         # Without a majority, this node's own records are still useful.
         await self._access.try_refresh()
         name = repository and await self._edits.present_name(
@@ -245,23 +298,12 @@ class HookService:
         )
         who = await self._access.require(by, Right.ADMIN, SELF)
         access = self._access.state
-        states = HookStates()
+        following = None
         if name:
             hooks = hook_listing.of_repository(access, who, name)
         else:
-            hooks, states.next = await asyncio.to_thread(
-                hook_listing.page, access, who, after, limit
-            )
-        hook_ids = [id_of(*each) for each in hooks]
-        elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
-        progress = HookReports(
-            self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ()
-        )
-        for number, each in enumerate(sorted(hooks), start=1):
-            states.append(progress.state(access, *each, self._access.now))
-            if number % STATES_AT_ONCE == 0:
-                await asyncio.sleep(0)
-        return states
+            hooks, following = await asyncio.to_thread(hook_listing.page, access, who, after, limit)
+        return sorted(each for each in hooks if each[1].is_mirror == mirrors), following
 
     def overview(self, limit: int) -> HookStates:
         """Returns some hooks for a cluster admin, beginning with those that have events waiting.
@@ -274,7 +316,7 @@ class HookService:
         hooks: list[Named] = []
         for name in dict.fromkeys(names):
             hook = access.hook(name)
-            if hook and not hook.ended:
+            if hook and not (hook.ended or hook.is_mirror):
                 hooks.append((name, hook))
 
         ids = [id_of(*each) for each in hooks]
@@ -287,28 +329,34 @@ class HookService:
         """Send one ``hook.test`` from this node.
         Raises ``HookAbsent``, ``RecordRefused`` and ``Busy``."""
         who, record, hook = await self._find_whole(by, name)
+        with self.testing(who):
+            return await self._sender.test(record, hook)
+
+    @contextmanager
+    def testing(self, who: Who) -> Iterator[None]:
+        """Limits the requests to other hosts that clients wait for. Raises ``Busy``."""
         if who.holder in self._testing or len(self._testing) >= TESTS_MAX:
             raise Busy("another hook is being tested: try again in ten seconds")
         self._testing.add(who.holder)
         try:
-            return await self._sender.test(record, hook)
+            yield
         finally:
             self._testing.discard(who.holder)
 
-    async def remove(self, by: Credential, name: str) -> Outcome:
+    async def remove(self, by: Credential, name: str, *, mirror: bool = False) -> Outcome:
         """Removes a hook. A caller who administers only some of its repositories removes it from
         those.
 
         Raises the errors of ``AccessEdits.edit``, and ``HookAbsent``.
         """
-        who, record, found = await self._find(by, name)
+        who, record, found = await self.find(by, name, mirror=mirror)
         whole = hook_listing.manages(self._access.state, who, record)
 
         def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
             shown = hook_listing.visible(access, who, record, hook)
             if shown is None:
-                raise HookAbsent(name)
+                raise HookAbsent(name, mirror=mirror)
             return {record: None if shown == hook else hook_edits.without(hook, shown.repos)}
 
         outcome = await self._edits.change(
@@ -317,7 +365,9 @@ class HookService:
         assert outcome is not None, "a removal is always a change"
         return outcome
 
-    async def _find(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
+    async def find(
+        self, by: Credential, name: str, *, mirror: bool = False
+    ) -> tuple[Who, HookName, Hook]:
         """Returns the caller, and the part of the hook that it may see."""
         record = hook_name(name)
         is_fresh = await self._access.try_refresh()
@@ -325,7 +375,7 @@ class HookService:
         access = self._access.state
         hook = access.hook(record)
         shown = hook_listing.visible(access, who, record, hook) if hook else None
-        if shown:
+        if shown and shown.is_mirror == mirror:
             return who, record, shown
         if not is_fresh:
             raise ReadUnavailable(
@@ -336,10 +386,12 @@ class HookService:
             raise ReadUnavailable(
                 "this node cannot read every access record: try again, or ask another node"
             )
-        raise HookAbsent(name)
+        raise HookAbsent(name, mirror=mirror)
 
-    async def _find_whole(self, by: Credential, name: str) -> tuple[Who, HookName, Hook]:
-        who, record, hook = await self._find(by, name)
+    async def _find_whole(
+        self, by: Credential, name: str, *, mirror: bool = False
+    ) -> tuple[Who, HookName, Hook]:
+        who, record, hook = await self.find(by, name, mirror=mirror)
         if hook_listing.manages(self._access.state, who, record):
             return who, record, hook
         if hook != self._access.state.hook(record):
@@ -378,7 +430,7 @@ def _same(access: AccessState, record: HookName, found: Hook) -> Hook:
     Raises ``HookAbsent`` if the hook has been removed or replaced."""
     hook = access.hook(record)
     if hook is None or hook.since != found.since:
-        raise HookAbsent(record.partition(":")[2])
+        raise HookAbsent(record.partition(":")[2], mirror=found.is_mirror)
     return hook
 
 

@@ -4,7 +4,7 @@ from dataclasses import dataclass, replace
 from typing import Literal
 
 from node.crypto.host_keys import HostKeys
-from node.hooks.delivery import Delivery
+from node.hooks.sender import Sender
 from node.maintenance.repair.backfill import Backfill
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.scrub import Scrub
@@ -55,8 +55,10 @@ class NodeState:
     maintenance: str = ""
     """A one-line summary of the repacks since startup, and the space that they saved."""
     hook_key: str = ""
-    """The fingerprint of the webhook key. It is empty if ``hook_targets`` is not set."""
+    """The fingerprint of the webhook key. It is empty if no setting needs that key."""
     hook_targets: tuple[str, ...] = ()
+    mirror_targets: tuple[str, ...] = ()
+    has_mirrors: bool = False
     open_to_network: bool = False
     ssh: Literal["off", "open", "closed"] = "off"
     host_keys: tuple[str, ...] = ()
@@ -135,7 +137,7 @@ class NodeStatus:
     readiness: NodeReadiness
     problems: NodeProblems
     data: DataStatus
-    delivery: Delivery
+    hooks: Sender
     host_keys: HostKeys | None
 
     def on_probe_passed(self) -> None:
@@ -167,8 +169,10 @@ class NodeStatus:
             member_since_ms=view.since_ms,
             waits_for=view.waits_for,
             maintenance=self.activity.report.maintenance,
-            hook_key=self.delivery.key_fingerprint,
+            hook_key=self.hooks.delivery.key_fingerprint,
             hook_targets=config.hook_targets,
+            mirror_targets=config.mirror_targets,
+            has_mirrors=self.hooks.has_mirrors,
             open_to_network=config.access == "open" and not config.is_local,
             ssh=self.readiness.ssh.word,
             host_keys=self.host_keys.public if self.host_keys else (),

@@ -31,6 +31,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.git.locations import HOME, QUARANTINE, STAGE, TRASH
+from node.storage.git.outgoing import DiskOutgoing
 from node.storage.git.packs.multi_pack_index import NEW_PACKS
 from node.storage.git.packs.obsolete_packs import DiskObsoletePacks
 from node.storage.git.packs.pack_files import Sources, pack_base
@@ -88,6 +89,7 @@ class DiskObjects:
         git_version = version_of(f"git version {self._git.version}") or ()
         self.obsolete_packs = self._obsolete_packs if git_version >= GIT_VERSION_MIN else None
         self.reader = DiskReader(self._git, self._repositories, self._stage)
+        self.outgoing = DiskOutgoing(self._data_dir / QUARANTINE, self._git, self._repositories)
         self.checker = DiskChecker(self._git, self._repositories, self._obsolete_packs)
         self.cleanup = DiskCleanup(self._threads, self._repositories, self._stage)
         self.repairer = DiskRepairer(self._git, self._repositories, self._stage, self.cleanup)

@@ -27,6 +27,7 @@ from node.storage.reset import reset_if_requested
 from tests.support.fakes.fakes import FakeObjects, FakePeers, FakeTransport, SeededEntropy
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers
 from tests.support.fakes.journal import MemoryJournal
+from tests.support.fakes.mirrors import unused_edges
 from tests.support.in_process.runtime import Box
 
 serving = ContextVar["Machine"]("serving")
@@ -83,7 +84,12 @@ class Machine(Box):
             identity=identity,
             show_voucher=direct.show_voucher,
             epochs=epochs,
-            hooks=HookEdges(lambda: (KEY,), FakeReceivers(FakeReceiver(), self.node), self.cursors),
+            hooks=HookEdges(
+                lambda: (KEY,),
+                FakeReceivers(FakeReceiver(), self.node),
+                self.cursors,
+                unused_edges(),
+            ),
             access_stamp=self.stamp,
             uses=self.uses,
             backups=self.backups,

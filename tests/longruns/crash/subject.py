@@ -48,6 +48,7 @@ from node.storage.journal.journal import SqliteJournal
 from tests.longruns.crash.values import NAME, A, B, Chain, Packed, config, keyring
 from tests.support.fakes.fakes import FakePeers, FakeTransport, LoopClock, Network, SeededEntropy
 from tests.support.fakes.hooks import MemoryCursors
+from tests.support.fakes.mirrors import unused_edges
 from tests.support.in_process.insides import breakers, replicas
 from tests.support.in_process.messaging import reply_to
 from tests.support.in_process.runtime import push_to
@@ -180,7 +181,7 @@ class Subject:
             transport=FakeTransport(self._network, A, epochs),
             direct=FakePeers(self._network, A, epochs),
             epochs=epochs,
-            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryCursors()),
+            hooks=HookEdges(lambda: (b"",), HttpReceivers(), MemoryCursors(), unused_edges()),
         )
         self.runtime = Runtime(settings, adapters)
         # The fake peer ignores heartbeats. Bypass the circuit breaker, so that the node still asks

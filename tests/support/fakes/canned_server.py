@@ -58,7 +58,7 @@ def answering(told: Server) -> Iterator[Server]:
             self.end_headers()
             self.wfile.write(answer if isinstance(answer, bytes) else json.dumps(answer).encode())
 
-        do_POST = do_DELETE = do_PATCH = do_GET
+        do_POST = do_PUT = do_DELETE = do_PATCH = do_GET
 
         def log_message(self, *_: object) -> None:
             """Suppresses the request log."""

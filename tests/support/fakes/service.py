@@ -50,6 +50,7 @@ from node.service.repositories.owner_renames import RenameProgress
 from node.service.repositories.sweeps import Garbage
 from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
+from tests.support.fakes.mirrors import FakeMirrors
 from tests.support.values.access import FakeAccess
 
 ME = NodeId("node-1")
@@ -191,6 +192,7 @@ class FakeService:
     upgrade: FakeUpgrades = field(default_factory=FakeUpgrades)
     quotas: "FakeQuotas" = field(default_factory=lambda: FakeQuotas())
     hooks: FakeHooks = field(default_factory=FakeHooks)
+    mirrors: FakeMirrors = field(default_factory=FakeMirrors)
     outposts: FakeOutposts = field(default_factory=FakeOutposts)
     _numbers: "count[int]" = field(default_factory=lambda: count(1))
 

@@ -28,10 +28,12 @@ from node.catalog.nodes import NodeRecord
 from node.config import Config, Member
 from node.crypto.keys import Keyring, public_text
 from node.crypto.tls import ServerCertificate
+from node.hooks.mirrors.targets import HttpTargets
 from node.membership.recall import recall
 from node.peers.epochs import SeenEpochs
 from node.ports.errors import StorageError
 from node.ports.hooks import HookEdges
+from node.ports.mirrors import MirrorEdges
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -54,6 +56,7 @@ from tests.support.fakes.fakes import (
 )
 from tests.support.fakes.hooks import KEY, FakeReceiver, FakeReceivers, MemoryCursors
 from tests.support.fakes.journal import MemoryJournal
+from tests.support.fakes.mirrors import FakeHost, FakeTargets, MemoryDataStamp
 from tests.support.fakes.stored_lists import MemoryIndexFolder
 from tests.support.in_process.insides import replicas
 from tests.support.in_process.stalls import ignore_stalls
@@ -207,6 +210,7 @@ class Box:
         )
         self.cursors = MemoryCursors()
         self.stamp = MemoryStamp()
+        self.data_stamp = MemoryDataStamp()
         self.uses = None
         self.backups: Any = None
         self.index_folder: Any = MemoryIndexFolder()
@@ -233,6 +237,14 @@ class Box:
     def next_txn(self) -> TxnId:
         """Returns the transaction ID of the node's next write."""
         return self._entropy.next_txn
+
+    def _mirror_edges(self, config: Config) -> MirrorEdges:
+        """A node with a real disk pushes with git to real targets."""
+        if isinstance(self.store, DiskObjects):
+            targets = HttpTargets(config.mirror_targets)
+            return MirrorEdges(targets, self.store.outgoing, self.data_stamp)
+        fake = FakeTargets(self._cluster.other_host, self.node)
+        return MirrorEdges(fake, fake, self.data_stamp)
 
     async def start(self) -> None:
         cluster = self._cluster
@@ -263,7 +275,10 @@ class Box:
             show_voucher=direct.show_voucher,
             epochs=epochs,
             hooks=HookEdges(
-                lambda: (KEY,), FakeReceivers(cluster.receiver, self.node), self.cursors
+                lambda: (KEY,),
+                FakeReceivers(cluster.receiver, self.node),
+                self.cursors,
+                self._mirror_edges(config),
             ),
             access_stamp=self.stamp,
             uses=self.uses,
@@ -315,6 +330,7 @@ class Box:
         )
         self.store = FakeObjects()
         self.cursors = MemoryCursors()
+        self.data_stamp = MemoryDataStamp()
 
     def copy_disk(self) -> tuple[MemoryJournal, FakeObjects]:
         """Copies the disk of a stopped node, as a disk snapshot or clone would."""
@@ -336,6 +352,7 @@ class InProcessCluster:
         self.fallback: Network | None = None
         """The HTTP fallback network. Setting it affects only nodes that are started later."""
         self.receiver = FakeReceiver()
+        self.other_host = FakeHost()
         self.epochs = 0
         self.grace_s = 0.0
         keys = {node: Ed25519PrivateKey.generate() for node in nodes}

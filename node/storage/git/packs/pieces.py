@@ -85,7 +85,7 @@ def next_piece(
         if left_bytes <= bytes_max:
             return NextPiece(None, held, left_bytes)
         commits = scratch.read(
-            ["rev-list", "--topo-order", "--reverse", "--stdin"], _sampled, revisions(tips)
+            ["rev-list", "--topo-order", "--reverse", "--stdin"], sampled, revisions(tips)
         )
         alternates.write_bytes(of_target)
         listing = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], commits)
@@ -101,7 +101,7 @@ def next_piece(
     return NextPiece(commits[max(last_that_fits, 0)], held, left_bytes)
 
 
-def _sampled(output: IO[bytes]) -> list[Oid]:
+def sampled(output: IO[bytes]) -> list[Oid]:
     """Returns evenly spaced lines of the output, beginning with the first line."""
     samples = list[Oid]()
     stride = 1

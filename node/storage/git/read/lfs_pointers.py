@@ -1,6 +1,8 @@
 """Finds the pointers to large files in packs (L4, L5). Blocking."""
 
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from io import BytesIO
+from itertools import islice
 from typing import IO
 
 from node.ports.errors import PackRefused
@@ -34,7 +36,19 @@ def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | Non
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:
     """Finds the pointers in all packs of the scratch repository, including unreachable pointers."""
     listing = ["cat-file", "--batch-all-objects", "--unordered", "--buffer", "--batch-check"]
-    small = scratch.read(listing, _small_blobs)
+    return _pointers(scratch, scratch.read(listing, _small_blobs))
+
+
+def among(scratch: ScratchRepository, oids: Iterator[str]) -> dict[Oid, Digest]:
+    """Finds the pointers among these objects."""
+    found = dict[Oid, Digest]()
+    while batch := list(islice(oids, BLOBS_AT_ONCE)):
+        listing = scratch.output(["cat-file", "--buffer", "--batch-check"], batch)
+        found |= _pointers(scratch, _small_blobs(BytesIO(listing)))
+    return found
+
+
+def _pointers(scratch: ScratchRepository, small: Sequence[Oid]) -> dict[Oid, Digest]:
     found = dict[Oid, Digest]()
     for first in range(0, len(small), BLOBS_AT_ONCE):
         oids = small[first : first + BLOBS_AT_ONCE]

@@ -1,0 +1,81 @@
+"""The forms for push mirrors on a repository's settings page."""
+
+from api.web import forms
+from api.web.forms import Fields, NotDone
+from api.web.page_request import PageRequest
+from node.access.hooks import hook_name
+from node.access.protect import full_pattern
+
+
+async def _add(req: PageRequest, fields: Fields) -> None:
+    """A mirror sends code elsewhere, so the viewer's own token is needed again."""
+    forms.check_token(req, fields)
+    refs = [full_pattern(each) for each in fields.get("refs", "").split()]
+    _, outcome = await req.service.mirrors.add(
+        req.by,
+        fields.get("name", "").strip(),
+        fields.get("url", "").strip(),
+        [forms.record_of(req)],
+        fields.get("target_token", "").strip(),
+        refs,
+    )
+    forms.check(req, outcome, then="Reload the page to see whether the mirror exists.")
+
+
+async def _set_token(req: PageRequest, fields: Fields) -> None:
+    token = fields.get("target_token", "").strip()
+    forms.check(req, await req.service.mirrors.set_token(req.by, _name_in(fields), token))
+
+
+async def _overwrite(req: PageRequest, fields: Fields) -> None:
+    """The form has the conflicts that the viewer saw, so a later commit at the target is safe."""
+    name = _name_in(fields)
+    seen = fields.get("conflicts", "").split()
+    state = await req.service.mirrors.state(req.by, name)
+    conflicts = [
+        each for problem in state.problems for each in problem.conflicts if each.id in seen
+    ]
+    if not conflicts:
+        raise NotDone("Not done: these conflicts have changed or ended.")
+    refs = ", ".join(each.ref for each in conflicts)
+    message = (
+        f"The target then gets this repository's values of {refs}. Others' commits may be lost."
+    )
+    forms.confirm(req, fields, f"Overwrite refs at the target of {name}", message, opens=True)
+    ids = [each.id for each in conflicts]
+    forms.check(req, await req.service.mirrors.overwrite(req.by, name, ids))
+
+
+async def _resume(req: PageRequest, fields: Fields) -> None:
+    name = _name_in(fields)
+    message = (
+        "The target may have pushes that this cluster has lost. They are not overwritten, "
+        "but branches that were deleted there return."
+    )
+    forms.confirm(req, fields, f"Resume the push mirror {name}", message, opens=True)
+    forms.check(req, await req.service.mirrors.resume(req.by, name))
+
+
+async def _remove(req: PageRequest, fields: Fields) -> None:
+    name = _name_in(fields)
+    message = (
+        "The mirror is removed from all its repositories that you administer. "
+        "The copies on the other host stay."
+    )
+    forms.confirm(req, fields, f"Remove the push mirror {name}", message)
+    forms.check(req, await req.service.mirrors.remove(req.by, name))
+
+
+def _name_in(fields: Fields) -> str:
+    name = fields.get("name", "")
+    hook_name(name)
+    return name
+
+
+CHANGES: dict[str, forms.Change] = {
+    "mirror": _add,
+    "mirror-token": _set_token,
+    "mirror-overwrite": _overwrite,
+    "mirror-resume": _resume,
+    "mirror-remove": _remove,
+}

@@ -1,0 +1,67 @@
+"""The rules for a push mirror's record, which is a hook with the format ``mirror``.
+
+A mirror sends only while it is *armed* for this cluster and its present *generation*. Exports and
+restores omit that field, and a rollback begins a new generation. So a mirror that arrives from the
+past or from another cluster is paused, without any step that could be forgotten.
+"""
+
+import re
+from collections.abc import Sequence
+
+from node.access.hooks import ALL, NAME, OWNER, Hook
+from node.access.records import RecordRefused
+from node.access.state import AccessState
+from node.access.terms import Term
+from node.catalog.repositories import Lists
+from node.protocol.model.ids import digest_of
+
+GENERATION = "mirror-generation"
+"""The cluster record with a random text that changes at each rollback. At first it is absent."""
+
+TOKEN_BYTES_MAX = 1024
+_TOKEN = re.compile(r"[!-~]+")
+
+
+def has_mirrors(access: AccessState) -> bool:
+    return any(access.names(Term.HOOK_STATE, "mirror"))
+
+
+def generation_of(lists: Lists) -> str:
+    return lists.cluster.get(GENERATION, b"").decode()
+
+
+def arming(cluster_id: str, lists: Lists, since: int) -> str:
+    """Returns the value of ``Hook.armed`` with which a mirror may send now."""
+    return digest_of(cluster_id, generation_of(lists), str(since))[:32]
+
+
+def url_for(mirror: Hook, name: str) -> str:
+    """Returns the URL to which the repository with this name is pushed."""
+    owner, _, short = name.partition("/")
+    return mirror.url.replace(OWNER, owner).replace(NAME, short)
+
+
+def check_url(url: str, repos: Sequence[str]) -> None:
+    """Raises ``RecordRefused`` if two repositories could be pushed to one target."""
+    if "?" in url:
+        raise RecordRefused("a mirror's URL must not have a query: use the URL that git pushes to")
+    if (len(set(repos)) > 1 or repos[0].endswith("*")) and NAME not in url:
+        raise RecordRefused(
+            f"a mirror of several repositories needs {NAME} in its URL, "
+            f"such as https://github.com/acme/{NAME}.git"
+        )
+    owners = {pattern.partition("/")[0] for pattern in repos}
+    if (len(owners) > 1 or ALL in owners) and OWNER not in url:
+        raise RecordRefused(
+            f"a mirror of several owners' repositories needs {OWNER} in its URL, "
+            f"such as https://github.com/{OWNER}/{NAME}.git"
+        )
+
+
+def check_token(token: str) -> None:
+    """Raises ``RecordRefused``, without quoting the token."""
+    if len(token) > TOKEN_BYTES_MAX or not _TOKEN.fullmatch(token):
+        raise RecordRefused(
+            f"invalid token for the target: it must have 1 to {TOKEN_BYTES_MAX} ASCII characters, "
+            "without spaces"
+        )

@@ -1,0 +1,244 @@
+"""``gitquorum push-mirror``: manages push mirrors through the REST API.
+
+After a change, a command waits for a while, and reports the state that it has seen. It fails if the
+mirror does.
+"""
+
+import getpass
+import sys
+import time
+from collections.abc import Iterator
+from typing import Annotated, Any
+from urllib.parse import urlencode
+
+import typer
+from rich.console import Group
+
+from node.access.hooks import OVERWRITES_MAX
+from node.access.mirrors import TOKEN_BYTES_MAX
+from node.access.protect import full_pattern
+from node.answers.access import AccessChanged
+from node.answers.mirrors import MirrorList, MirrorMade, MirrorProblemShown, MirrorShown
+from node.client.errors import CommandError, Exit
+from node.client.repositories import repository_name
+from node.client.rest import NodeSilent, get
+from node.client.wording import counted, some
+from node.client.writes import settled, write
+from node.command.access.hooks import Repos, checked_name, covered
+from node.command.options import At, Confirm, NodeUrl, url_of
+from node.command.output import Output, table
+from node.common.text.files import read_first_line
+from node.common.text.printable import printable
+
+PATH = "/-/push-mirrors"
+LIST_COMMAND = "gitquorum push-mirror list"
+ADD_S = 60.0
+"""The node first asks the target, for which it allows 30 s."""
+WAIT_S = 30.0
+POLL_S = 0.5
+
+Name = Annotated[str, typer.Argument(help="Name of the mirror.", metavar="NAME")]
+Url = Annotated[
+    str,
+    typer.Argument(
+        help=(
+            "HTTPS URL of the repository on the other host. {name} and {owner} stand for the parts "
+            "of each repository's name. mirror_targets in node.toml must list its origin."
+        ),
+        metavar="URL",
+    ),
+]
+Refs = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--refs",
+        help="Send only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
+        metavar="PATTERN",
+    ),
+]
+Covered = Annotated[
+    str,
+    typer.Option(
+        "--repo", help="List only the mirrors that cover this repository.", metavar="OWNER/NAME"
+    ),
+]
+
+
+def add(
+    url: NodeUrl, name: Name, target: Url, repos: Repos, output: Output, refs: Refs = None
+) -> None:
+    """Keep a current copy of repositories on another host, such as GitHub, GitLab or Gitea.
+
+    Create the repositories there first. The command asks for a token of that host which may push,
+    or reads it from standard input.
+    """
+    wish = {
+        "name": checked_name(name),
+        "url": target,
+        "repos": [pattern.lower() for pattern in repos],
+        "refs": list(map(full_pattern, refs or ())),
+        "token": _token(),
+    }
+    answer = write(url, "POST", PATH, wish, check_with=LIST_COMMAND, timeout_s=ADD_S)
+    made = settled(answer, f"the mirror {name} was not added", MirrorMade)
+    _follow(url, name, output, f"added {name}, which pushes {' '.join(made['repos'])} to {target}")
+
+
+def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
+    """List the push mirrors of the repositories and owners that you administer, with their lag and
+    last errors."""
+    found = sorted(listed(url, repository), key=lambda each: each["name"])
+    if not found:
+        output.result(found, f"you administer no push mirrors{repository and f' of {repository}'}")
+        return
+    rows = [(each["name"], each["url"], covered(each), each["by"], _state(each)) for each in found]
+    errors = [
+        f"{each['name']}: {described(problem)}" for each in found for problem in each["problems"]
+    ]
+    listing = table(("mirror", "target", "repositories", "by", "state"), rows)
+    output.result(found, Group(listing, *(["", *errors] if errors else ())))
+
+
+def set_token(url: NodeUrl, name: Name, output: Output) -> None:
+    """Replace the token of a push mirror. The command asks for it, or reads it from standard
+    input."""
+    _change(url, "PUT", name, "/token", {"token": _token()})
+    _follow(url, name, output, f"replaced the token of {name}")
+
+
+def overwrite(
+    context: typer.Context,
+    name: Name,
+    repository: Annotated[str, typer.Argument(help="The repository here.", metavar="OWNER/NAME")],
+    output: Output,
+    confirm: Confirm,
+    refs: Annotated[
+        list[str] | None,
+        typer.Argument(help="Default: all that are reported.", metavar="REF"),
+    ] = None,
+    node: At = None,
+) -> None:
+    """Overwrite the refs that somebody else has moved at a mirror's target. Their commits may be
+    lost there."""
+    url = url_of(context, node)
+    key = repository_name(repository).key
+    problems = (each for each in _shown(url, name)["problems"] if each["repository"].lower() == key)
+    conflicts = [conflict for each in problems for conflict in each["conflicts"]]
+    if refs:
+        reported = {each["ref"] for each in conflicts}
+        chosen = {_full_ref(ref, reported, name) for ref in refs}
+        conflicts = [each for each in conflicts if each["ref"] in chosen]
+    if not conflicts:
+        raise CommandError(
+            f"the mirror {name} reports no conflict in {repository}; see: {LIST_COMMAND}",
+            Exit.NOT_FOUND,
+        )
+
+    conflicts = conflicts[:OVERWRITES_MAX]
+    for each in conflicts:
+        was = f"discards {each['oid']}" if each["oid"] else "was deleted there, and returns"
+        output.progress(f"{each['ref']}: {was}")
+    confirm(f"Overwrite {counted(len(conflicts), 'ref')} at the target?")
+    _change(url, "POST", name, "/overwrite", {"conflicts": [each["id"] for each in conflicts]})
+    done = f"{name} may overwrite {some([each['ref'] for each in conflicts])}"
+    _follow(url, name, output, done)
+
+
+def resume(url: NodeUrl, name: Name, output: Output) -> None:
+    """Resume a push mirror after a restore or a rollback. It overwrites nothing that only its
+    target has."""
+    _change(url, "POST", name, "/resume")
+    _follow(url, name, output, f"resumed {name}")
+
+
+def remove(
+    context: typer.Context, name: Name, output: Output, confirm: Confirm, node: At = None
+) -> None:
+    """Remove a push mirror from the repositories that you administer. The copies on the other host
+    stay."""
+    confirm(f"Remove the push mirror {name}, and its token?")
+    _change(url_of(context, node), "DELETE", name, "")
+    output.result(
+        {"name": name, "removed": True}, f"removed {name}; revoke its token on the other host"
+    )
+
+
+def listed(url: str, repository: str = "") -> Iterator[MirrorShown]:
+    """Yields the mirrors that the caller may see."""
+    query: dict[str, str] | None = {"repository": repository} if repository else {}
+    while query is not None:
+        answer = get(url, f"{PATH}?{urlencode(query)}".removesuffix("?"))
+        page = answer.require("push mirrors cannot be listed", MirrorList)
+        yield from page["mirrors"]
+        query = {"cursor": page["next"]} if page["next"] else None
+
+
+def described(problem: MirrorProblemShown) -> str:
+    return printable(": ".join(filter(None, (problem["repository"], problem["detail"]))))
+
+
+def _token() -> str:
+    """A token is never an argument, because other users of a machine can read those."""
+    if sys.stdin.isatty():
+        token = getpass.getpass("Token of the other host: ")
+    else:
+        token = read_first_line(sys.stdin.buffer, "standard input", 8 * TOKEN_BYTES_MAX)
+    if not token.strip():
+        raise CommandError("the other host's token is missing: pass it on stdin", Exit.USAGE)
+    return token.strip()
+
+
+def _full_ref(ref: str, reported: set[str], name: str) -> str:
+    for each in (ref, f"refs/heads/{ref}", f"refs/tags/{ref}"):
+        if each in reported:
+            return each
+    raise CommandError(
+        f"the mirror {name} reports no conflict on {ref}; see: {LIST_COMMAND}", Exit.NOT_FOUND
+    )
+
+
+def _change(
+    url: str, method: str, name: str, part: str, body: dict[str, Any] | None = None
+) -> None:
+    path = f"{PATH}/{checked_name(name)}{part}"
+    answer = write(url, method, path, body, check_with=LIST_COMMAND)
+    settled(answer, f"the mirror {name} was not changed", AccessChanged)
+
+
+def _shown(url: str, name: str) -> MirrorShown:
+    answer = get(url, f"{PATH}/{checked_name(name)}")
+    return answer.require(f"the mirror {name} cannot be read", MirrorShown)
+
+
+def _follow(url: str, name: str, output: Output, done: str) -> None:
+    """Reports a committed change, and then the state that it leads to."""
+    output.progress(done)
+    give_up_at = time.monotonic() + WAIT_S
+    try:
+        with output.waiting("waiting for the target …"):
+            mirror = _shown(url, name)
+            while mirror["state"] in ("behind", "unknown") and time.monotonic() < give_up_at:
+                time.sleep(POLL_S)
+                mirror = _shown(url, name)
+    except (CommandError, NodeSilent) as error:
+        raise CommandError(
+            f"the change is saved, but its result is unknown: {error}; see: {LIST_COMMAND}"
+        ) from error
+
+    if mirror["problems"]:
+        output.result(mirror)
+        lines = [described(each) for each in mirror["problems"]]
+        raise CommandError("\n".join([f"the change is saved, but {name} is not current:", *lines]))
+    results = {
+        "current": f"{name} is current",
+        "paused": f"{name} is paused while its repositories are in the trash",
+    }
+    unfinished = f"{name} is not current yet, and goes on in the background; see: {LIST_COMMAND}"
+    output.result(mirror, results.get(mirror["state"], unfinished))
+
+
+def _state(mirror: MirrorShown) -> str:
+    if not mirror["waiting"]:
+        return mirror["state"]
+    repositories = counted(mirror["waiting"], "repository", "repositories")
+    return f"{mirror['state']}: {repositories}, for {mirror['lag_s']:,.0f} s"

@@ -1,0 +1,80 @@
+"""Decides which refs of a mirror are written, and which are left alone. This module does no I/O.
+
+A ref that differs at the target is written in these cases:
+
+- The target has a value that the mirror may have written (``history.py``).
+- The write loses nothing, because it creates the ref or fast-forwards a branch. This holds only for
+  a first copy, and for a ref that has changed here. Otherwise it would undo somebody's deletion or
+  reset.
+- An admin has said to overwrite exactly this value.
+
+Every other difference is a conflict. Refs that only the target has ever had are ignored.
+"""
+
+from collections.abc import Collection, Mapping
+from dataclasses import dataclass, field
+
+from node.hooks.mirrors.history import Selection, Span
+from node.ports.mirrors import RefWrite
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, digest_of
+from node.protocol.model.refs import RefTable
+
+
+@dataclass(slots=True)
+class Plan:
+    writes: list[RefWrite] = field(default_factory=list)
+    if_ancestor: list[RefWrite] = field(default_factory=list)
+    """These are written if they are fast-forwards, and are conflicts otherwise."""
+    conflicts: list[RefWrite] = field(default_factory=list)
+    tips: set[Oid] = field(default_factory=set)
+    """The values whose large files the target may lack."""
+    known: set[Oid] = field(default_factory=set)
+    """The values whose large files an earlier update has sent."""
+
+
+@dataclass(frozen=True, slots=True)
+class Permits:
+    """The conflicts that an admin has said to overwrite."""
+
+    repository: RepoId
+    cursor: int
+    given: Collection[str]
+
+    def id_of(self, conflict: RefWrite) -> str:
+        """Identifies a conflict by its foreign value and by the cursor. The cursor stands still
+        while a conflict lasts, so a permit never applies to a later conflict."""
+        return digest_of(self.repository, str(self.cursor), conflict.ref, conflict.lease)[:20]
+
+
+def plan_of(
+    ours: RefTable,
+    theirs: Mapping[str, Oid],
+    is_sent: Selection,
+    span: Span,
+    permits: Permits,
+    *,
+    is_first: bool,
+) -> Plan:
+    """``is_first`` says that the target may lack refs that have not changed here."""
+    plan = Plan()
+    for ref in sorted({*filter(is_sent, ours), *span.before}):
+        found = ours.get(RefName(ref))
+        write = RefWrite(ref, theirs.get(ref, ZERO_OID), found.oid if found else ZERO_OID)
+        is_due = is_first or ref in span.before
+        if is_due or write.lease != write.new:
+            plan.tips.add(write.new)
+        if not is_first and write.lease != ZERO_OID:
+            plan.known.add(span.before.get(ref, write.new))
+
+        if write.lease == write.new:
+            continue
+        is_creation = is_due and write.lease == ZERO_OID
+        if ref in span.own or is_creation or permits.id_of(write) in permits.given:
+            plan.writes.append(write)
+        elif is_due and found and ref.startswith("refs/heads/"):
+            plan.if_ancestor.append(write)
+        else:
+            plan.conflicts.append(write)
+    plan.tips.discard(ZERO_OID)
+    plan.known.discard(ZERO_OID)
+    return plan

@@ -1,0 +1,304 @@
+"""HTTP to the targets of mirrors: the list of refs, and the uploads of Git LFS.
+
+Every request goes to an origin in ``mirror_targets``, through the environment's proxy if one
+applies. No redirect is followed. The token goes only to addresses below the repository's URL.
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
+from contextlib import aclosing, asynccontextmanager, suppress
+from http import HTTPStatus
+
+import aiohttp
+import msgspec
+from yarl import URL
+
+from node.access.hooks import split_url
+from node.common.proxies import BadProxy, proxy_options
+from node.common.resolver import UncachedResolver
+from node.common.tasks import offloaded
+from node.common.text.target_tokens import authorization, quoted
+from node.hooks.mirrors.advertisement import Advertisement
+from node.hooks.receivers import failure_of, retry_after_s
+from node.ports.errors import NodeError
+from node.ports.mirrors import Cause, MirrorFailed, ReadFile, Remote
+from node.protocol.model.ids import Oid
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.object_format import ObjectFormat
+
+SILENCE_S = 30.0
+"""How long a request may make no progress."""
+STORING_S = 600.0
+"""How long a target may take to answer after the last byte of a large file."""
+REFS_BYTES_MAX = 64 * 1024**2
+ANSWER_BYTES_MAX = 4 * 1024**2
+
+_LFS_JSON = "application/vnd.git-lfs+json"
+_LFS_HEADERS = {"Accept": _LFS_JSON, "Content-Type": _LFS_JSON}
+_FRAMING = ("content-length", "transfer-encoding", "host")
+"""Headers that an answer cannot choose. GitLab asks for a chunked upload, but accepts any."""
+
+
+class _Action(msgspec.Struct):
+    href: str
+    header: dict[str, str] | None = None
+
+
+class _Error(msgspec.Struct):
+    message: str = ""
+
+
+class _Object(msgspec.Struct):
+    oid: str
+    actions: dict[str, _Action | None] | None = None
+    error: _Error | None = None
+
+
+class _Batch(msgspec.Struct):
+    objects: list[_Object]
+
+
+class HttpTargets:
+    """Implements ``ports.Targets``."""
+
+    def __init__(self, origins: Collection[str], silence_s: float = SILENCE_S) -> None:
+        self._origins = origins
+        self._silence_s = silence_s
+        self._session: aiohttp.ClientSession | None = None
+
+    async def refs(self, remote: Remote, object_format: ObjectFormat | None) -> Mapping[str, Oid]:
+        url = f"{remote.url.removesuffix('/')}/info/refs?service=git-receive-pack"
+        async with self._request(remote, "GET", url, {}) as (answer, wait):
+            if answer.status != HTTPStatus.OK:
+                raise _refusal(remote, answer)
+            body = await _body(answer, wait, REFS_BYTES_MAX)
+        try:
+            found = await offloaded(body, lambda: Advertisement.parse(body))
+        except ValueError:
+            raise MirrorFailed(
+                Cause.TARGET_UNSUITABLE,
+                f"the target {remote.url} does not answer like a Git repository: "
+                "add the mirror with the URL that git pushes to",
+            ) from None
+        if object_format and object_format.value not in found.object_formats:
+            raise MirrorFailed(
+                Cause.TARGET_UNSUITABLE,
+                f"the target {remote.url} has another object format: "
+                f"create it again with the format {object_format.value}",
+            )
+        return found.refs
+
+    async def upload(self, remote: Remote, files: Sequence[LargeFile], read: ReadFile) -> None:
+        """Implements git-lfs's batch API, with its basic transfer."""
+        objects = {each.sha256: {"oid": each.sha256, "size": each.size_bytes} for each in files}
+        question = {"operation": "upload", "transfers": ["basic"], "objects": [*objects.values()]}
+        body = await self._post(remote, _Action(f"{_lfs_url(remote)}/objects/batch"), question)
+        try:
+            answers = {each.oid: each for each in msgspec.json.decode(body, type=_Batch).objects}
+        except (msgspec.DecodeError, UnicodeError, RecursionError):
+            raise _files_refused(remote, "its answer is not that of Git LFS") from None
+
+        for file in files:
+            # Some hosts omit the files that they have.
+            answer = answers.get(file.sha256, _Object(file.sha256))
+            if answer.error:
+                raise _files_refused(remote, answer.error.message)
+            actions = answer.actions or {}
+            if upload := actions.get("upload"):
+                await self._put(remote, upload, file, read)
+                if verify := actions.get("verify"):
+                    await self._post(remote, verify, objects[file.sha256])
+
+    async def close(self) -> None:
+        if self._session is not None:
+            await self._session.close()
+
+    async def _post(self, remote: Remote, action: _Action, document: object) -> bytes:
+        headers = _LFS_HEADERS | _headers_of(action)
+        data = msgspec.json.encode(document)
+        async with self._request(remote, "POST", action.href, headers, data) as (answer, wait):
+            return await _lfs_answer(remote, answer, wait)
+
+    async def _put(self, remote: Remote, action: _Action, file: LargeFile, read: ReadFile) -> None:
+        failures: list[NodeError] = []
+
+        async def content(wait: Callable[[float], None]) -> AsyncIterator[bytes]:
+            try:
+                async with aclosing(read(file)) as pieces:
+                    async for piece in pieces:
+                        wait(self._silence_s)
+                        yield piece
+            except NodeError as error:
+                failures.append(error)
+                raise
+            wait(STORING_S)
+
+        headers = {"Content-Type": "application/octet-stream"} | _headers_of(action)
+        headers["Content-Length"] = str(file.size_bytes)
+        try:
+            async with self._request(remote, "PUT", action.href, headers, content) as (
+                answer,
+                wait,
+            ):
+                await _lfs_answer(remote, answer, wait)
+        except MirrorFailed:
+            if failures:
+                raise MirrorFailed(
+                    Cause.NODE_FAILED,
+                    f"the large file {file.sha256} cannot be read here; run: gitquorum doctor",
+                ) from failures[0]
+            raise
+
+    @asynccontextmanager
+    async def _request(
+        self,
+        remote: Remote,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        data: bytes | Callable[[Callable[[float], None]], AsyncIterator[bytes]] | None = None,
+    ) -> AsyncIterator[tuple[aiohttp.ClientResponse, Callable[[float], None]]]:
+        """Yields the response, and a function that restarts the timeout with a number of seconds.
+        A streamed body gets that function too."""
+        self._check_origin(remote, url)
+        if "Authorization" not in headers and _is_below(url, remote):
+            headers = {**headers, "Authorization": authorization(remote.token)}
+        loop = asyncio.get_running_loop()
+        is_proxied = False
+        try:
+            proxy = proxy_options(url)
+            is_proxied = bool(proxy)
+            async with asyncio.timeout(self._silence_s) as timeout:
+
+                def wait(seconds: float) -> None:
+                    with suppress(RuntimeError):  # the request has ended
+                        timeout.reschedule(loop.time() + seconds)
+
+                async with self._opened().request(
+                    method,
+                    URL(url, encoded=True),
+                    headers=headers,
+                    data=data(wait) if callable(data) else data,
+                    allow_redirects=False,
+                    **proxy,
+                ) as answer:
+                    yield answer, wait
+        except BadProxy as error:
+            raise MirrorFailed(Cause.TARGET_UNREACHABLE, str(error)) from None
+        except (aiohttp.ClientError, OSError, ValueError) as error:
+            reason = failure_of(error, "target", self._silence_s, proxied=is_proxied)
+            raise MirrorFailed(Cause.TARGET_UNREACHABLE, reason) from None
+
+    def _check_origin(self, remote: Remote, url: str) -> None:
+        try:
+            # A signed address may be longer than a hook's URL, so only its origin is parsed.
+            origin, _ = split_url("/".join(url.split("/", 3)[:3]))
+        except ValueError:
+            raise _files_refused(remote, "it names an invalid address") from None
+        if origin not in self._origins:
+            raise MirrorFailed(
+                Cause.NOT_ALLOWED,
+                f"the target wants large files at {quoted(origin, remote.token)}, which is not in "
+                "mirror_targets: ask an operator to list it in node.toml on every node",
+            )
+
+    def _opened(self) -> aiohttp.ClientSession:
+        if self._session is None:
+            self._session = aiohttp.ClientSession(
+                connector=aiohttp.TCPConnector(force_close=True, resolver=UncachedResolver()),
+                cookie_jar=aiohttp.DummyCookieJar(),
+                # Some hosts serve Git's protocol only to a client whose name begins like this.
+                headers={"User-Agent": "git/gitquorum", "Accept-Encoding": "identity"},
+                timeout=aiohttp.ClientTimeout(),
+                auto_decompress=False,
+                trust_env=False,
+            )
+        return self._session
+
+
+def _lfs_url(remote: Remote) -> str:
+    return f"{remote.url.removesuffix('/').removesuffix('.git')}.git/info/lfs"
+
+
+def _is_below(url: str, remote: Remote) -> bool:
+    """Whether an address belongs to the repository for which the token was given."""
+    path = url.partition("?")[0]
+    is_plain = "/../" not in f"{path}/" and "%" not in path.removeprefix(remote.url)
+    roots = (f"{remote.url.removesuffix('/')}/", f"{_lfs_url(remote)}/")
+    return is_plain and path.startswith(roots)
+
+
+def _headers_of(action: _Action) -> dict[str, str]:
+    given = (action.header or {}).items()
+    return {name.title(): value for name, value in given if name.lower() not in _FRAMING}
+
+
+async def _body(
+    answer: aiohttp.ClientResponse, wait: Callable[[float], None], bytes_max: int
+) -> bytes:
+    body = bytearray()
+    async for piece in answer.content.iter_any():
+        wait(SILENCE_S)
+        body += piece
+        if len(body) > bytes_max:
+            raise MirrorFailed(
+                Cause.TARGET_UNSUITABLE,
+                f"the target's answer is larger than {bytes_max // 1024**2} MiB: "
+                "check the URL, or remove refs there",
+            )
+    return bytes(body)
+
+
+async def _lfs_answer(
+    remote: Remote, answer: aiohttp.ClientResponse, wait: Callable[[float], None]
+) -> bytes:
+    body = await _body(answer, wait, ANSWER_BYTES_MAX)
+    if 200 <= answer.status < 300:
+        return body
+    refusal = _refusal(remote, answer)
+    if refusal.cause is Cause.TARGET_UNREACHABLE:
+        raise refusal
+    said = ""
+    with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
+        said = msgspec.json.decode(body, type=_Error).message
+    raise _files_refused(remote, f"status {answer.status} {said}")
+
+
+def _files_refused(remote: Remote, said: str) -> MirrorFailed:
+    return MirrorFailed(
+        Cause.FILES_REFUSED,
+        f"the target refuses large files ({quoted(said, remote.token)}), so the refs wait: "
+        "turn on Git LFS there, or raise its quota",
+    )
+
+
+def _refusal(remote: Remote, answer: aiohttp.ClientResponse) -> MirrorFailed:
+    status = answer.status
+    wait_s = retry_after_s(answer.headers)
+    is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS) or wait_s
+    is_lasting = status in (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.INSUFFICIENT_STORAGE)
+    if is_busy or (status >= 500 and not is_lasting):
+        message = f"the target answered {status}"
+        return MirrorFailed(Cause.TARGET_UNREACHABLE, message, retry_after_s=wait_s)
+    if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
+        return MirrorFailed(
+            Cause.TOKEN_REFUSED,
+            f"the target {remote.url} refuses the token with {status}: "
+            f"create one there that may push, and run: gitquorum push-mirror token {remote.mirror}",
+        )
+    if status in (HTTPStatus.NOT_FOUND, HTTPStatus.GONE):
+        return MirrorFailed(
+            Cause.TARGET_ABSENT,
+            f"the target {remote.url} does not exist, or the token may not see it: "
+            "create an empty repository there, without a README, on that host's page for a new repository",
+        )
+    if 300 <= status < 400:
+        location = answer.headers.get("Location", "").partition("/info/refs")[0]
+        return MirrorFailed(
+            Cause.TARGET_UNSUITABLE,
+            f"the target {remote.url} redirects to {quoted(location, remote.token)}, "
+            "and a mirror follows no redirect: add the mirror with the repository's present URL",
+        )
+    return MirrorFailed(
+        Cause.TARGET_UNSUITABLE, f"the target {remote.url} answered {status}: check the URL"
+    )

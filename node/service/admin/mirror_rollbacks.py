@@ -1,0 +1,126 @@
+"""Pauses all push mirrors when the cluster may have lost pushes that they have.
+
+That is the case after an operator has accepted a loss, and after all nodes were put back from a
+cold copy. A node that knows of either notes it in its data directory, and sends nothing until it
+has begun a new generation of mirrors (``node/access/mirrors.py``).
+
+If only this node runs on a copy, the cluster has lost nothing. Then the node has rejoined, or a
+peer is still the process that it knew before.
+"""
+
+import asyncio
+import secrets
+from contextlib import suppress
+from dataclasses import replace
+
+import structlog
+
+from node.access.mirrors import GENERATION, generation_of, has_mirrors
+from node.access.records import SYSTEM
+from node.access.state import AccessState
+from node.catalog.repositories import cluster_tag
+from node.catalog.repository_edits import Tags
+from node.hooks.mirrors.delivery import MirrorDelivery
+from node.peers.peers import Peers
+from node.ports.errors import NodeError
+from node.ports.journal import Journal
+from node.ports.mirrors import DataStamp, DataStampFile
+from node.protocol.features import Feature
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+
+ROUND_S = 5.0
+RETRY_S = 1.0
+
+log = structlog.get_logger()
+
+
+class MirrorRollbacks:
+    """Watches one node's data directory."""
+
+    def __init__(
+        self,
+        journal: Journal,
+        peers: Peers,
+        access: Access,
+        writer: ListWriter,
+        delivery: MirrorDelivery,
+        file: DataStampFile,
+    ) -> None:
+        self._journal = journal
+        self._peers = peers
+        self._access = access
+        self._writer = writer
+        self._delivery = delivery
+        self._file = file
+        self._earlier_boots = {epoch.boot_id for epoch in journal.epochs.seen.values()}
+        self._suspicious: DataStamp | None = None
+        self._saved: DataStamp | None = None
+        self._turn = asyncio.Lock()
+        self._changed = asyncio.Event()
+
+    def on_lists_changed(self) -> None:
+        self._changed.set()
+
+    async def on_loss_accepted(self) -> None:
+        """Raises ``StorageError``. An emptied node knows neither the level nor the mirrors yet."""
+        self._delivery.suspects_rollback = True
+        stamp = self._suspicious = replace(self._present(), loss_accepted=True)
+        async with self._turn:
+            await self._file.save(stamp)
+            self._saved = stamp
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        found = await self._file.load()
+        if found and (found.is_copy or found.loss_accepted):
+            self._suspicious = self._suspicious or found
+        while True:
+            self._changed.clear()
+            try:
+                await self._settle()
+            except NodeError as error:
+                log.debug("the check for a rollback is repeated", error=str(error))
+                await asyncio.sleep(RETRY_S)
+                continue
+            with suppress(TimeoutError):
+                async with asyncio.timeout(ROUND_S):
+                    await self._changed.wait()
+
+    @property
+    def _is_needed(self) -> bool:
+        return self._journal.levels.current.allows(Feature.PUSH_MIRRORS) and not self._access.open
+
+    def _present(self) -> DataStamp:
+        generation = generation_of(self._access.state.lists)
+        return DataStamp(self._journal.identity.incarnation, generation)
+
+    async def _settle(self) -> None:
+        stamp = self._suspicious
+        if stamp and self._is_needed:
+            if await self._writer.change(
+                SYSTEM, lambda access: self._new_generation(access, stamp)
+            ):
+                log.warning("mirrors paused after a rollback")
+            if self._suspicious is stamp:
+                self._suspicious = None
+        self._delivery.suspects_rollback = self._suspicious is not None
+        async with self._turn:
+            present = self._present()
+            if self._is_needed and not self._suspicious and present != self._saved:
+                await self._file.save(present)
+                self._saved = present
+
+    def _new_generation(self, access: AccessState, stamp: DataStamp) -> Tags:
+        if has_mirrors(access) and (stamp.loss_accepted or self._is_new_rollback(access, stamp)):
+            return {cluster_tag(GENERATION): secrets.token_hex(16).encode()}
+        return {}
+
+    def _is_new_rollback(self, access: AccessState, stamp: DataStamp) -> bool:
+        if stamp.generation != generation_of(access.lists):  # another node has noticed it
+            return False
+        if stamp.incarnation != self._journal.identity.incarnation:
+            return False
+        epochs = (pong.epoch for pong in self._peers.pongs.values())
+        return self._earlier_boots.isdisjoint(epoch.boot_id for epoch in epochs if epoch)

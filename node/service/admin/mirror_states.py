@@ -1,0 +1,106 @@
+"""Describes the state of push mirrors, from the records and from what the nodes report."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Literal
+
+from node.access import hook_rights
+from node.access.hooks import PREFIX, Hook
+from node.access.rules import Ruling
+from node.access.state import AccessState
+from node.hooks.backlog import id_of
+from node.hooks.mirrors.reports import revision_of
+from node.ports.mirrors import Cause, MirrorFailed
+from node.protocol.messages import MirrorConflict, MirrorReport
+from node.protocol.model.ids import RepoId
+
+State = Literal["current", "behind", "failing", "paused", "unknown"]
+
+_PAUSES = (Cause.PAUSED.value, Cause.HELD.value)
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorProblem:
+    repository: str
+    """The repository's name, or an empty string if the whole mirror is affected."""
+    code: str
+    text: str
+    conflicts: Sequence[MirrorConflict] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class MirrorState:
+    name: str
+    hook: Hook
+    waiting: int = 0
+    """The number of repositories with changes that the target lacks."""
+    lag_s: float = 0.0
+    problems: Sequence[MirrorProblem] = ()
+    is_known: bool = True
+    """Whether enough nodes have reported to be sure that nothing else waits."""
+
+    @property
+    def state(self) -> State:
+        if self.problems:
+            return "paused" if all(each.code in _PAUSES for each in self.problems) else "failing"
+        if self.waiting:
+            return "behind"
+        if not self.hook.repos:
+            return "paused"  # its repositories are in the trash
+        return "current" if self.is_known else "unknown"
+
+
+class MirrorStates(list[MirrorState]):
+    """One page of a listing."""
+
+    next: str | None = None
+
+
+class MirrorReports:
+    """The nodes' reports on some mirrors."""
+
+    def __init__(self, reports: Iterable[MirrorReport], *, is_complete: bool) -> None:
+        self._is_complete = is_complete
+        self._reports = defaultdict[str, list[MirrorReport]](list)
+        for report in reports:
+            self._reports[report.hook].append(report)
+
+    def state(
+        self, access: AccessState, name: str, shown: Hook, hold: MirrorFailed | None, now: datetime
+    ) -> MirrorState:
+        """``shown`` is the part of the mirror that the caller may see. Reports on its other
+        repositories are left out."""
+        revision = revision_of(access.hook(name) or shown)
+        waited_s: dict[RepoId, float] = {}
+        failures: dict[RepoId, MirrorReport] = {}
+        # A former sender still reports its last failure, so the newest one comes last.
+        reports = sorted(self._reports[id_of(name, shown)], key=lambda each: -each.problem_age_s)
+        for report in reports:
+            repository = report.repository
+            if not _lists(access, shown, repository, now):
+                continue
+            waited_s[repository] = max(report.waited_s, waited_s.get(repository, 0.0))
+            if report.cause and report.revision == revision:
+                failures[repository] = report
+
+        problems = [
+            MirrorProblem(access.lists.name_of(key), each.cause, each.problem, each.conflicts)
+            for key, each in sorted(failures.items())
+        ]
+        return MirrorState(
+            name.removeprefix(PREFIX),
+            shown,
+            len(waited_s),
+            max(waited_s.values(), default=0.0),
+            [MirrorProblem("", hold.cause.value, str(hold))] if hold else problems,
+            self._is_complete,
+        )
+
+
+def _lists(access: AccessState, shown: Hook, repository: RepoId, now: datetime) -> bool:
+    if hook_rights.ruling(access, shown, repository, 0, now) is Ruling.ALLOWED:
+        return True
+    owner = access.lists.name_of(repository).lower().partition("/")[0]
+    return f"{owner}/*" in shown.repos  # the mirror has stopped with its owner

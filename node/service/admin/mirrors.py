@@ -1,0 +1,169 @@
+"""Adds, changes, lists and removes push mirrors. A mirror's record is a hook, so ``hooks.py``
+decides who may do that. ``node/hooks/mirrors`` updates the targets."""
+
+import asyncio
+from collections.abc import Callable, Sequence
+
+from msgspec.structs import replace
+
+from node.access.hook_rights import Named
+from node.access.hooks import OVERWRITES_MAX, Hook, check_pattern
+from node.access.mirrors import check_token, check_url, url_for
+from node.access.records import RecordRefused
+from node.access.rules import SELF, Credential, Right
+from node.catalog.restoration import awaits_takeover, held_back
+from node.hooks.backlog import id_of
+from node.hooks.sender import Sender
+from node.peers.peers import Peers
+from node.ports.journal import LevelStore
+from node.ports.mirrors import Cause, MirrorFailed, Remote
+from node.protocol.consensus.outcome import Outcome
+from node.protocol.features import Feature
+from node.service.access.authorizer import Access
+from node.service.admin.hooks import HookService
+from node.service.admin.mirror_states import MirrorReports, MirrorState, MirrorStates
+
+PAGE = 100
+"""The number of mirrors in one query to the peers."""
+
+
+class MirrorService:
+    """Manages the mirrors of a cluster. Methods raise what those of ``HookService`` raise."""
+
+    def __init__(
+        self, peers: Peers, levels: LevelStore, access: Access, hooks: HookService, sender: Sender
+    ) -> None:
+        self._peers = peers
+        self._levels = levels
+        self._access = access
+        self._hooks = hooks
+        self._sender = sender
+        self._delivery = sender.mirrors
+
+    async def add(
+        self,
+        by: Credential,
+        name: str,
+        url: str,
+        repos: Sequence[str],
+        token: str,
+        refs: Sequence[str] = (),
+    ) -> tuple[Hook, Outcome]:
+        """Adds a mirror. The targets of the repositories that it names must accept the token."""
+        refusal = Feature.PUSH_MIRRORS.refusal("a push mirror", self._levels.current.active)
+        if refusal:
+            raise RecordRefused(refusal)
+        check_token(token)
+
+        def completed(hook: Hook) -> Hook:
+            check_url(url, hook.repos)
+            self._check_usable(hook)
+            secret = self._delivery.encrypted(url, token)
+            return self._armed(replace(hook, secret=secret, refs=tuple(refs)), 0)
+
+        async def probe(hook: Hook) -> None:
+            await self._probe(by, name, hook, token)
+
+        return await self._hooks.create(by, name, url, repos, "mirror", completed, probe)
+
+    async def set_token(self, by: Credential, name: str, token: str) -> Outcome | None:
+        check_token(token)
+
+        def edit(mirror: Hook) -> Hook:
+            self._check_listed(mirror)
+            return replace(mirror, secret=self._delivery.encrypted(mirror.url, token))
+
+        return await self._change(by, name, edit)
+
+    async def overwrite(self, by: Credential, name: str, ids: Sequence[str]) -> Outcome | None:
+        """Lets the mirror discard the foreign values of these conflicts."""
+
+        def edit(mirror: Hook) -> Hook:
+            permits = tuple(dict.fromkeys((*mirror.overwrite, *ids)))
+            return replace(mirror, overwrite=permits[-OVERWRITES_MAX:])
+
+        return await self._change(by, name, edit)
+
+    async def resume(self, by: Credential, name: str) -> Outcome | None:
+        """Starts the mirror over, as if it had just been added. A restore reuses version numbers,
+        so the old cursors must not count."""
+
+        def edit(mirror: Hook) -> Hook:
+            self._check_usable(mirror)
+            return self._armed(replace(mirror, overwrite=()), mirror.since)
+
+        return await self._change(by, name, edit)
+
+    async def remove(self, by: Credential, name: str) -> Outcome:
+        return await self._hooks.remove(by, name, mirror=True)
+
+    async def states(
+        self, by: Credential, repository: str = "", after: str = "", limit: int = PAGE
+    ) -> MirrorStates:
+        """Returns a page of the mirrors that the caller may see, or all of those that cover
+        ``repository``."""
+        found, following = await self._hooks.visible(by, repository, after, limit, mirrors=True)
+        states = MirrorStates()
+        states.next = following
+        for first in range(0, len(found), PAGE):
+            states += await self._states(found[first : first + PAGE])
+        return states
+
+    async def state(self, by: Credential, name: str) -> MirrorState:
+        _, record, shown = await self._hooks.find(by, name, mirror=True)
+        (state,) = await self._states([(record, shown)])
+        return state
+
+    async def _states(self, mirrors: Sequence[Named]) -> list[MirrorState]:
+        answers = await self._sender.mirror_reports([id_of(*each) for each in mirrors])
+        # A push is on a majority of its voters, so one of three nodes may be missing.
+        nodes = len(self._peers.others) + 1
+        is_complete = nodes - len(answers) < min(2, nodes)
+        reports = MirrorReports(
+            (report for answer in answers for report in answer), is_complete=is_complete
+        )
+        access = self._access.state
+        return [
+            reports.state(access, name, shown, self._delivery.hold(name, shown), self._access.now)
+            for name, shown in mirrors
+        ]
+
+    async def _change(
+        self, by: Credential, name: str, edit: Callable[[Hook], Hook]
+    ) -> Outcome | None:
+        return await self._hooks.change(by, name, lambda mirror, _: edit(mirror), mirror=True)
+
+    def _armed(self, mirror: Hook, earlier_ms: int) -> Hook:
+        """A first copy sends every ref, so unlike a webhook, a mirror need not start early."""
+        since = max(self._peers.clock.bounds().best_ms, earlier_ms + 1)
+        return replace(mirror, since=since, armed=self._delivery.arming(since))
+
+    def _check_usable(self, mirror: Hook) -> None:
+        if awaits_takeover(self._access.state.lists):
+            raise RecordRefused(held_back("mirrors send nothing"))
+        self._check_listed(mirror)
+
+    def _check_listed(self, mirror: Hook) -> None:
+        if refusal := self._delivery.unlisted(mirror):
+            raise RecordRefused(str(refusal))
+
+    async def _probe(self, by: Credential, name: str, mirror: Hook, token: str) -> None:
+        lists = self._access.state.lists
+        names = [each for each in mirror.repos if "/" in check_pattern(each)]
+        remotes = [
+            Remote(name, url_for(mirror, lists.name_of(lists.id_of(each))), token) for each in names
+        ]
+        who = await self._access.require(by, Right.ADMIN, SELF)
+        with self._hooks.testing(who):
+            results = await asyncio.gather(
+                *map(self._delivery.probe, remotes), return_exceptions=True
+            )
+        for remote, result in zip(remotes, results, strict=True):
+            if isinstance(result, MirrorFailed) and result.cause is Cause.TOKEN_REFUSED:
+                raise RecordRefused(
+                    f"the target {remote.url} refuses the token: create one there that may push"
+                )
+            if isinstance(result, MirrorFailed):
+                raise RecordRefused(str(result))
+            if result is not None:
+                raise result

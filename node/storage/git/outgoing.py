@@ -1,0 +1,177 @@
+"""Runs git for push mirrors: finds what an update needs, and pushes it.
+
+git runs in an empty git directory with the repository's objects, so it sees no refs, hooks or
+configuration. The token is in its environment, and never among its arguments.
+"""
+
+import os
+from bisect import bisect_right
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from pathlib import Path
+from typing import IO, TypeVar
+
+from node.common.proxies import BadProxy, proxy_address
+from node.common.text.target_tokens import authorization, quoted
+from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
+from node.protocol.model.ids import ZERO_OID, Digest, Oid
+from node.protocol.model.lfs import SIZES
+from node.protocol.model.register import Register
+from node.storage.git.packs.pieces import sampled
+from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
+from node.storage.git.process import Git, Spawned, pack_bytes_in
+from node.storage.git.read import lfs_pointers
+from node.storage.git.read.upload_pack import NICE
+from node.storage.git.receive.index_pack import objects_of
+from node.storage.git.repositories import Repositories
+
+SILENCE_S = 600
+"""How long a push may transfer nothing. The target is silent while it checks a large pack."""
+REPORT_BYTES_MAX = 4 * 1024**2
+
+_SETTINGS = {
+    "protocol.allow": "never",
+    "protocol.http.allow": "always",
+    "protocol.https.allow": "always",
+    "http.followRedirects": "false",
+    "http.lowSpeedLimit": "1",
+    "http.lowSpeedTime": str(SILENCE_S),
+    "pack.threads": "1",
+}
+_CERTIFICATES = {"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH"}
+"""The node's variables for a private CA, and git's names for them."""
+
+T = TypeVar("T")
+
+
+class DiskOutgoing:
+    """Implements ``ports.Outgoing``."""
+
+    def __init__(self, quarantine: Path, git: Git, repositories: Repositories) -> None:
+        self._quarantine = quarantine
+        self._git = git
+        self._find = repositories.locations.need
+
+    async def descends(self, register: Register, old: Oid, new: Oid) -> bool:
+        def work(scratch: ScratchRepository) -> bool:
+            if scratch.git(["cat-file", "--batch-check=%(objecttype)"], [old]) != "commit":
+                return False
+            return not scratch.git(["rev-list", "--max-count=1", "--stdin"], [old, f"^{new}"])
+
+        return await self._query(register, work)
+
+    async def pointed_to(
+        self, register: Register, tips: Collection[Oid], known: Collection[Oid]
+    ) -> set[Digest]:
+        def work(scratch: ScratchRepository) -> set[Digest]:
+            # The list goes through a file, because it may not fit into memory.
+            small = f"--filter=blob:limit={SIZES.stop}"
+            listing = ["rev-list", "--objects", "--no-object-names", small, "--stdin"]
+            path = scratch.folder / "objects.txt"
+
+            def save(output: IO[bytes]) -> None:
+                with path.open("wb") as file:
+                    file.writelines(output)
+
+            scratch.read(listing, save, _range(scratch, tips, known))
+            with path.open() as oids:
+                return set(lfs_pointers.among(scratch, (line.strip() for line in oids)).values())
+
+        return await self._query(register, work)
+
+    async def next_piece(
+        self, register: Register, tips: Collection[Oid], known: Collection[Oid], bytes_max: int
+    ) -> Oid | None:
+        def work(scratch: ScratchRepository) -> Oid | None:
+            excluded = _range(scratch, (), known)
+
+            def size(*wanted: Oid) -> int:
+                arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
+                return int(scratch.git(arguments, [*wanted, *excluded]))
+
+            if size(*tips) <= bytes_max:
+                return None
+            oldest_first = ["rev-list", "--topo-order", "--reverse", "--stdin"]
+            commits = scratch.read(oldest_first, sampled, [*tips, *excluded])
+            if len(commits) < 2:
+                return None
+            return commits[max(bisect_right(commits, bytes_max, key=size) - 1, 0)]
+
+        return await self._query(register, work)
+
+    async def push(
+        self, register: Register, remote: Remote, writes: Sequence[RefWrite]
+    ) -> Mapping[str, str]:
+        git = self._git
+        try:
+            proxy = proxy_address(remote.url)
+        except BadProxy as error:
+            raise MirrorFailed(Cause.TARGET_UNREACHABLE, str(error)) from None
+        header = f"Authorization: {authorization(remote.token)}"
+        settings = _SETTINGS | {"http.extraHeader": header, "http.proxy": proxy}
+        extra = {ours: os.environ[name] for name, ours in _CERTIFICATES.items() if os.getenv(name)}
+        extra["GIT_DIR"] = git.empty_git_dir(register.object_format)
+        arguments = ["push", "--porcelain", "--no-verify"]
+        arguments += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
+        arguments += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
+
+        def spawn() -> Spawned:
+            folder = self._find(register.name)
+            spawned = git.spawn(
+                arguments,
+                git.environment(settings, extra | objects_of(folder, None)),
+                folder,
+                nice=NICE,
+                stored_bytes=pack_bytes_in(folder / "objects"),
+                index_bytes=pack_bytes_in(folder / "objects", ".idx"),
+            )
+            spawned.began_at = None  # its run time depends on the other host
+            git.memory.add(spawned)
+            return spawned
+
+        async with await git.start(spawn) as process:
+            process.end_input()
+            report = bytearray()
+            while piece := await process.read():
+                report += piece[: max(0, REPORT_BYTES_MAX - len(report))]
+            process.release()
+            _, errors = await git.threads.finish(process.spawned.wait)
+        return _refused(remote, writes, report.decode(errors="replace"), errors)
+
+    def _query(self, register: Register, work: Callable[[ScratchRepository], T]) -> Awaitable[T]:
+        def borrowing(scratch: ScratchRepository) -> T:
+            scratch.borrow(self._find(register.name))
+            return work(scratch)
+
+        return in_scratch(self._git, self._quarantine, register.object_format, NICE, borrowing)
+
+
+def _range(scratch: ScratchRepository, tips: Collection[Oid], known: Collection[Oid]) -> list[str]:
+    listing = scratch.git(["cat-file", "--buffer", "--batch-check=%(objectname)"], known)
+    return [*tips, *(f"^{line}" for line in listing.splitlines() if " " not in line)]
+
+
+def _value(oid: Oid) -> str:
+    return "" if oid == ZERO_OID else oid
+
+
+def _refused(
+    remote: Remote, writes: Sequence[RefWrite], report: str, errors: str
+) -> dict[str, str]:
+    """Reads the output of ``--porcelain``. A ref counts as written only if git says so."""
+    outcomes: dict[str, tuple[str, str]] = {}
+    for line in report.split("\n"):
+        fields = line.split("\t", 2)
+        if len(fields) == 3:
+            flag, refspec, summary = fields
+            outcomes.setdefault(refspec.rpartition(":")[2], (flag, summary))
+
+    lines = [line.strip() for line in errors.splitlines()]
+    remarks = " ".join(line.removeprefix("remote:") for line in lines if line.startswith("remote:"))
+    if any(each.ref not in outcomes for each in writes):
+        said = quoted(remarks or " ".join(lines), remote.token)
+        raise MirrorFailed(Cause.TARGET_UNREACHABLE, f"the push has failed: {said}")
+    return {
+        each.ref: quoted(f"{outcomes[each.ref][1]} {remarks}", remote.token)
+        for each in writes
+        if outcomes[each.ref][0] == "!"
+    }

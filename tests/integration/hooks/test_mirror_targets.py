@@ -1,0 +1,114 @@
+"""A mirror's target cannot send a node, or the token, anywhere else."""
+
+from contextlib import asynccontextmanager
+from hashlib import sha256
+
+import pytest
+
+from node.common.text.target_tokens import authorization
+from node.hooks.mirrors.targets import HttpTargets
+from node.ports.mirrors import Cause, MirrorFailed, Remote
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.object_format import ObjectFormat
+from tests.support.fakes.canned_server import Server, answering
+
+TOKEN = "secret-token"
+FILE = LargeFile(Digest(sha256(b"large").hexdigest()), 5)
+REFS = "GET /acme/web.git/info/refs?service=git-receive-pack"
+BATCH = "POST /acme/web.git/info/lfs/objects/batch"
+SERVICE = b"001f# service=git-receive-pack\n0000"
+
+
+@pytest.fixture
+def hosts():
+    with answering(Server()) as target, answering(Server()) as other:
+        target.otherwise = other.otherwise = lambda asked: (200, {}, {})
+        yield target, other
+
+
+@asynccontextmanager
+async def client(origins):
+    targets = HttpTargets(origins)
+    try:
+        yield targets
+    finally:
+        await targets.close()
+
+
+def remote_of(target):
+    return Remote("copy", f"{target.url}/acme/web.git", TOKEN)
+
+
+async def read(file):
+    yield b"large"
+
+
+async def upload(target, href, allowed):
+    actions = {"upload": {"href": href}}
+    target.answer(BATCH, 200, {"objects": [{"oid": FILE.sha256, "actions": actions}]})
+    async with client(allowed) as targets:
+        await targets.upload(remote_of(target), [FILE], read)
+
+
+@pytest.mark.parametrize(
+    ("status", "body", "cause"),
+    [
+        (307, b"", Cause.TARGET_UNSUITABLE),
+        (200, b"<html>Sign in</html>", Cause.TARGET_UNSUITABLE),
+        (200, SERVICE, Cause.TARGET_UNSUITABLE),
+        (200, SERVICE + b"0002", Cause.TARGET_UNSUITABLE),
+        (200, SERVICE + b"0000", Cause.TARGET_UNSUITABLE),
+        (401, b"", Cause.TOKEN_REFUSED),
+        (404, b"", Cause.TARGET_ABSENT),
+        (429, b"", Cause.TARGET_UNREACHABLE),
+        (502, b"", Cause.TARGET_UNREACHABLE),
+    ],
+    ids=["redirect", "page", "cut-short", "malformed", "sha1", "401", "404", "429", "502"],
+)
+async def test_a_wrong_answer_is_never_taken_for_an_empty_repository(hosts, status, body, cause):
+    target, other = hosts
+    target.answer(REFS, status, body, Location=f"{other.url}/{TOKEN}")
+    async with client([target.url, other.url]) as targets:
+        with pytest.raises(MirrorFailed) as failed:
+            await targets.refs(remote_of(target), ObjectFormat.SHA256)
+    assert failed.value.cause is cause
+    assert TOKEN not in str(failed.value)
+    assert not other.asked
+
+
+async def test_large_files_go_only_to_an_allowed_origin_and_without_the_token(hosts):
+    target, other = hosts
+    with pytest.raises(MirrorFailed, match=f"{other.url}, which is not in mirror_targets"):
+        await upload(target, f"{other.url}/file", [target.url])
+    assert not other.asked
+
+    await upload(target, f"{other.url}/file?signature=%2F", [target.url, other.url])
+    (put,) = other.asked
+    assert (put.path, put.body) == ("/file?signature=%2F", b"large")
+    assert "Authorization" not in put.headers
+
+
+@pytest.mark.parametrize(
+    ("path", "header"),
+    [
+        ("/acme/web.git/info/lfs/file", authorization(TOKEN)),
+        ("/acme/other.git/info/lfs/file", None),
+        ("/acme/web.git/../other.git/file", None),
+        ("/acme/web.git/%2e%2e/other.git/file", None),
+    ],
+)
+async def test_the_token_goes_only_to_its_own_repository(hosts, path, header):
+    target, _ = hosts
+    await upload(target, target.url + path, [target.url])
+    assert target.asked[-1].headers.get("Authorization") == header
+
+
+async def test_what_the_target_says_is_one_printable_line_without_the_token(hosts):
+    target, _ = hosts
+    target.answer(BATCH, 422, {"message": f"\x1b[2J{TOKEN}\nis over quota" + "!" * 1000})
+    async with client([target.url]) as targets:
+        with pytest.raises(MirrorFailed) as failed:
+            await targets.upload(remote_of(target), [FILE], read)
+    assert r"\x1b[2J(token) is over quota" in str(failed.value)
+    assert len(str(failed.value)) < 500

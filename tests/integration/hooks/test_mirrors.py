@@ -1,0 +1,206 @@
+"""Push mirrors with real git and HTTP. The other host is a second cluster."""
+
+import asyncio
+import io
+import json
+import os
+import shutil
+from contextlib import asynccontextmanager
+from dataclasses import dataclass
+from hashlib import sha256
+from typing import Any
+
+from node.ports.mirrors import DataStamp
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
+from node.storage.data_stamp import FILE, DiskDataStamp
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR, stream
+from tests.support.in_process.site import site, words
+from tests.support.in_process.terminal import terminal
+
+SETTINGS = "/acme/web/settings"
+
+
+@dataclass
+class Pair:
+    here: Any
+    shell: Any
+    there: Any
+    other: Any
+    monkeypatch: Any
+
+    async def add(self, repos="acme/web", *, token=None, code=0):
+        self.types(token or self.other.token)
+        url = f"{self.other.url}/acme/{{name}}.git"
+        return await self.shell.run(f"push-mirror add copy {url} --repos '{repos}'", code=code)
+
+    def types(self, token):
+        """Gives the next command a token as Notepad saves it."""
+        saved = f"{token}\r\n".encode("utf-16")
+        self.monkeypatch.setattr("sys.stdin", io.TextIOWrapper(io.BytesIO(saved)))
+
+    async def reaches(self, state):
+        async with asyncio.timeout(30):
+            while (found := await self.here.service.mirrors.state(OPERATOR, "copy")).state != state:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        return found
+
+    async def assert_equal(self):
+        await self.reaches("current")
+        ours, theirs = await register(self.here), await register(self.there)
+        assert dict(theirs.refs) == dict(ours.refs)
+
+
+async def register(of):
+    return await of.service.reads.read(RepositoryName.parse("acme/web"), Consistency.LINEARIZABLE)
+
+
+async def upload(to, content):
+    """Stores a large file, and returns its pointer."""
+    file = LargeFile(Digest(sha256(content).hexdigest()), len(content))
+    await to.service.files.upload(await register(to), file, stream(content), by=OPERATOR)
+    version = "version https://git-lfs.github.com/spec/v1"
+    return f"{version}\noid sha256:{file.sha256}\nsize {len(content)}\n"
+
+
+@asynccontextmanager
+async def pair(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.05)
+    monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
+    monkeypatch.setattr("node.command.access.push_mirrors.POLL_S", 0.05)
+    async with (
+        site(tmp_path / "there") as there,
+        terminal(there, capsys) as other,
+        site(tmp_path / "here", mirror_targets=(other.url,)) as here,
+        terminal(here, capsys) as shell,
+    ):
+        for each in (here, there):
+            await each.edit({"acme": {"kind": "group"}})
+            await each.create("acme/web")
+        yield Pair(here, shell, there, other, monkeypatch)
+
+
+async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsys, monkeypatch):
+    monkeypatch.setattr("node.hooks.mirrors.writer.PIECE_BYTES", 25_000)
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here = both.here
+        await here.commit("acme/web", {"old.psd": await upload(here, b"old")})
+        await here.commit("acme/web", {"old.psd": await upload(here, os.urandom(300_000))})
+        for number in range(6):
+            await here.commit("acme/web", {f"{number}": os.urandom(10_000)})
+        git("tag", "v1", "main~2", cwd=here.client("acme/web"))
+        await here.push("acme/web")
+        sent = set((await register(here)).files)
+        await upload(here, b"the asset of a draft release")
+
+        assert "copy is current" in (await both.add()).out
+        await both.assert_equal()
+        theirs = await register(both.there)
+        assert set(theirs.files) == sent
+        assert max(each.pack.size_bytes for each in theirs.packs.values()) < 25_000
+
+        await here.commit("acme/web", {"new.psd": await upload(here, b"new")}, branch="a")
+        await both.assert_equal()
+        assert len((await register(both.there)).files) == 3
+
+
+async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here, there, shell = both.here, both.there, both.shell
+        first = await here.commit("acme/web", {"a": "1"})
+        await here.create("acme/new", {"a": "1"})
+        assert "create an empty repository" in (await both.add("acme/new", code=2)).err
+        assert "refuses the token" in (await both.add(token="wrong", code=2)).err
+        await both.add()
+
+        # Somebody pushes to the target.
+        shutil.rmtree(there.client("acme/web"))
+        shutil.copytree(here.client("acme/web"), there.client("acme/web"))
+        foreign = await there.commit("acme/web", {"a": "theirs"})
+        await here.commit("acme/web", {"a": "2"})
+        await here.commit("acme/web", {"b": "2"}, branch="topic", onto=first)
+        await both.reaches("failing")
+        listing = (await shell.run("push-mirror list")).out
+        assert "gitquorum push-mirror overwrite copy acme/web" in listing
+        assert (await register(there)).refs["refs/heads/main"].oid == foreign
+
+        # The branch is protected there too.
+        await both.other.run("repo protect acme/web main")
+        refused = await shell.run("push-mirror overwrite copy acme/web main", code=1)
+        assert f"discards {foreign}" in refused.err
+        assert "the target refuses refs/heads/main" in refused.err
+        assert "refs/heads/topic" in (await register(there)).refs
+        await there.edit({"acme/web": {"protect": None}})
+        await here.commit("acme/web", {"a": "3"})
+        await both.assert_equal()
+
+        # The token is revoked.
+        second = await there.account("second", admin=True)
+        await there.edit({"root": {"disabled": True}})
+        await here.commit("acme/web", {"a": "4"})
+        (problem,) = (await both.reaches("failing")).problems
+        assert "gitquorum push-mirror token copy" in problem.text
+        both.types(second.token)
+        await shell.run("push-mirror token copy")
+        await both.assert_equal()
+
+        printed = [
+            (await shell.run(line)).out
+            for line in ("push-mirror list --json", "access log", "access export", "hook list")
+        ]
+        assert json.loads(printed[0])[0]["state"] == "current"
+        assert f"{both.other.url}/acme/{{name}}.git" in printed[1]
+        assert "armed" not in printed[2]
+        assert not any(second.token in text for text in printed)
+
+        await shell.run("push-mirror remove copy")
+        assert len((await register(there)).refs) == 2
+
+
+async def test_an_admin_manages_a_mirror_on_the_settings_page(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here = both.here
+        await here.commit("acme/web", {"a": "ours"})
+        await both.there.commit("acme/web", {"a": "theirs"})
+        ada, bob = await here.account("ada"), await here.account("bob")
+        await here.edit({"acme/web": {"grants": {"ada": "admin", "bob": "write"}}})
+        form = {
+            "do": "mirror",
+            "name": "copy",
+            "url": f"{both.other.url}/acme/web.git",
+            "target_token": both.other.token,
+        }
+        assert (await bob.post(SETTINGS, form | {"token": bob.token})).status == 403
+        unconfirmed = await ada.post(SETTINGS, form | {"token": "wrong"})
+        assert unconfirmed.status == 403
+        assert both.other.token.encode() not in unconfirmed.body
+        assert (await ada.post(SETTINGS, form | {"token": ada.token})).status == 303
+
+        (conflict,) = (await both.reaches("failing")).problems[0].conflicts
+        assert "somebody else has changed refs/heads/main" in await ada.reads(SETTINGS)
+        form = {"do": "mirror-overwrite", "name": "copy", "conflicts": conflict.id}
+        assert "refs/heads/main" in words(await ada.post(SETTINGS, form))
+        assert (await ada.post(SETTINGS, form | {"sure": "", "token": ada.token})).status == 303
+        await both.assert_equal()
+        assert "✓ current" in await ada.reads(SETTINGS)
+
+        report = (await both.shell.run("user disable ada --dry-run")).out
+        assert "the push mirror copy" in report
+        form = {"do": "mirror-remove", "name": "copy", "sure": ""}
+        assert (await ada.post(SETTINGS, form)).status == 303
+        assert not await here.service.mirrors.states(OPERATOR)
+
+
+async def test_the_stamp_shows_a_copy_but_not_a_move(tmp_path):
+    (tmp_path / "data").mkdir()
+    await DiskDataStamp(tmp_path / "data").save(DataStamp(1, "generation"))
+    await asyncio.sleep(0.02)
+    shutil.copytree(tmp_path / "data", tmp_path / "copy")
+    (tmp_path / "data").rename(tmp_path / "moved")
+    (tmp_path / "moved" / FILE).chmod(0o640)
+    assert await DiskDataStamp(tmp_path / "moved").load() == DataStamp(1, "generation")
+    assert (await DiskDataStamp(tmp_path / "copy").load()).is_copy
+    assert await DiskDataStamp(tmp_path / "data").load() is None

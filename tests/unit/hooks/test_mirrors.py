@@ -1,0 +1,486 @@
+"""Push mirrors on three simulated nodes, with the other host in memory."""
+
+import asyncio
+from dataclasses import replace
+
+import pytest
+
+from node.access.edit import HookAbsent, HookExists
+from node.access.records import RecordRefused, as_json
+from node.catalog.restoration import Restoration
+from node.ports.errors import AccessRefused
+from node.protocol.model.ids import ZERO_OID, RefName
+from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
+from node.service.write.command import Command
+from tests.support.in_process.runtime import OPERATOR, oid, push_to, simulated
+from tests.support.waiting import until
+from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, HookCluster
+
+ORIGIN = "https://other.example.org"
+WEB = f"{ORIGIN}/copies/web.git"
+TOKEN = "secret-token"
+MAIN = "refs/heads/main"
+TOPIC = "refs/heads/topic"
+FOREIGN = oid(9999)
+
+
+class MirrorCluster(HookCluster):
+    """bob/web exists, and so does its empty target."""
+
+    def __init__(self, **settings):
+        super().__init__(mirror_targets=(ORIGIN,), trash_days=7, **settings)
+        self.theirs = self.other_host.repositories[WEB] = {}
+
+    async def __aenter__(self):
+        await super().__aenter__()
+        await self.make("bob/web")
+        return self
+
+    async def mirror(self, pattern="bob/web", url=f"{ORIGIN}/copies/{{name}}.git", **fields):
+        await asyncio.sleep(0.01)
+        await self.service.mirrors.add(BOB, "copy", url, [pattern], TOKEN, **fields)
+
+    async def put(self, ref, number, name="bob/web"):
+        """Sets a ref to a commit, or with 0 deletes it."""
+        resolved = await self.service.access.resolve(RepositoryName.parse(name), ADA)
+        refs = (await self.service.reads.read(resolved, Consistency.LINEARIZABLE)).refs
+        old = refs[ref].oid if ref in refs else ZERO_OID
+        command = Command(RefName(ref), old, oid(number))
+        outcome = await push_to(self.service, resolved, [command], by=ADA)
+        assert outcome.position, outcome
+
+    async def reaches(self, state, within_s=10):
+        async with asyncio.timeout(within_s):
+            while (found := await self.service.mirrors.state(BOB, "copy")).state != state:  # noqa: ASYNC110
+                await asyncio.sleep(0.2)
+        return found
+
+    async def fails_with(self, code, within_s=10):
+        (problem,) = (await self.reaches("failing", within_s)).problems
+        assert problem.code == code
+        return problem
+
+    async def mirrored(self, **refs):
+        """Adds a mirror of these branches, and waits for its first copy."""
+        for branch, number in refs.items():
+            await self.put(f"refs/heads/{branch}", number)
+        await self.mirror()
+        await self.reaches("current")
+
+
+@simulated
+async def test_a_first_copy_has_the_branches_and_tags_and_nothing_else():
+    async with MirrorCluster() as cluster:
+        for ref in (MAIN, "refs/tags/v1", "refs/notes/commits", "refs/reviews/1"):
+            await cluster.put(ref, 1)
+        await asyncio.sleep(70)
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        assert cluster.theirs == {MAIN: oid(1), "refs/tags/v1": oid(1)}
+
+
+@simulated
+async def test_force_pushes_and_deletions_arrive_and_many_pushes_become_one_update():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=5, topic=1)
+        written = len(cluster.other_host.writes)
+        for number in (9, 8, 7, 6, 4, 3, 2):
+            await cluster.put(MAIN, number)
+        await cluster.put(TOPIC, 0)
+        await cluster.reaches("current", 3)
+        assert cluster.theirs == {MAIN: oid(2)}
+        assert len(cluster.other_host.writes) - written <= 3
+
+
+@simulated
+async def test_an_idle_mirror_and_a_push_to_other_refs_cause_no_request():
+    async with MirrorCluster() as cluster:
+        await cluster.put(MAIN, 1)
+        await cluster.put(TOPIC, 1)
+        await cluster.mirror(refs=[MAIN])
+        await cluster.reaches("current")
+        requests = cluster.other_host.requests.total()
+        await cluster.put(TOPIC, 2)
+        await asyncio.sleep(65)
+        await cluster.reaches("current")
+        assert cluster.other_host.requests.total() == requests
+        assert cluster.theirs == {MAIN: oid(1)}
+
+
+@simulated
+async def test_a_mirror_is_never_shown_as_current_before_the_target_has_the_push():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        await cluster.put(MAIN, 2)
+        assert (await cluster.service.mirrors.state(BOB, "copy")).state == "behind"
+
+
+@simulated
+async def test_the_state_is_unknown_without_a_majority():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        for node in cluster.nodes[1:]:
+            await cluster[node].crash()
+        assert (await cluster.service.mirrors.state(BOB, "copy")).state == "unknown"
+
+
+@pytest.mark.parametrize("foreign", [FOREIGN, oid(1), None], ids=["commit", "reset", "deletion"])
+@simulated
+async def test_a_ref_that_somebody_else_has_moved_is_left_alone_until_it_is_overwritten(foreign):
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1, topic=2)
+        cluster.theirs[TOPIC] = foreign
+        if foreign is None:
+            del cluster.theirs[TOPIC]
+        cluster.theirs["refs/heads/only-theirs"] = FOREIGN
+        await cluster.put(MAIN, 2)
+        (conflict,) = (await cluster.fails_with("conflict")).conflicts
+        assert conflict.ref == TOPIC
+
+        await asyncio.sleep(21)
+        await cluster.put(MAIN, 3)
+        await until(lambda: cluster.theirs[MAIN] == oid(3), 3, 0.1)
+        assert cluster.theirs.get(TOPIC) == foreign
+
+        await cluster.service.mirrors.overwrite(BOB, "copy", [conflict.id])
+        await cluster.reaches("current", 4)
+        assert cluster.theirs == {MAIN: oid(3), TOPIC: oid(2), "refs/heads/only-theirs": FOREIGN}
+
+
+@simulated
+async def test_a_permit_to_overwrite_covers_neither_a_newer_commit_nor_a_later_conflict():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        cluster.theirs[MAIN] = oid(9000)
+        await cluster.put(MAIN, 2)
+        (first,) = (await cluster.fails_with("conflict")).conflicts
+        cluster.theirs[MAIN] = FOREIGN
+        await cluster.service.mirrors.overwrite(BOB, "copy", [first.id])
+        (second,) = (await cluster.fails_with("conflict")).conflicts
+        assert cluster.theirs[MAIN] == FOREIGN
+
+        await cluster.service.mirrors.overwrite(BOB, "copy", [second.id])
+        await cluster.reaches("current")
+        cluster.theirs[MAIN] = FOREIGN
+        await cluster.put(MAIN, 3)
+        await cluster.fails_with("conflict")
+        assert cluster.theirs[MAIN] == FOREIGN
+
+
+@simulated
+async def test_a_conflict_ends_when_the_foreign_commit_is_merged_here():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        cluster.theirs[MAIN] = oid(50)
+        await cluster.put(MAIN, 2)
+        await cluster.fails_with("conflict")
+        await cluster.put(MAIN, 51)
+        await cluster.reaches("current", 4)
+        assert cluster.theirs[MAIN] == oid(51)
+
+
+@simulated
+async def test_a_branch_that_somebody_else_has_moved_is_not_deleted():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1, topic=1)
+        cluster.theirs[TOPIC] = FOREIGN
+        await cluster.put(TOPIC, 0)
+        await asyncio.sleep(15)
+        await cluster.fails_with("conflict")
+        assert cluster.theirs[TOPIC] == FOREIGN
+
+
+@simulated
+async def test_a_protected_branch_does_not_hold_back_the_other_refs():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=5)
+        cluster.other_host.protected.add(MAIN)
+        cluster.other_host.away = True
+        await cluster.put(MAIN, 4)
+        for number in range(1, 8):
+            await cluster.put(f"refs/tags/v{number}", number)
+        cluster.other_host.away = False
+        await until(lambda: len(cluster.theirs) == 8, 60, 0.1)
+        assert MAIN in (await cluster.fails_with("refs-refused")).text
+
+        cluster.other_host.protected.clear()
+        await cluster.reaches("current", 20)
+        assert cluster.theirs[MAIN] == oid(4)
+
+
+@simulated
+async def test_a_revoked_token_is_tried_rarely_and_a_new_one_at_once():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        host = cluster.other_host
+        host.tokens = {"new-token"}
+        host.requests.clear()
+        await cluster.put(MAIN, 2)
+        await cluster.fails_with("token-refused")
+        await asyncio.sleep(45)
+        assert host.requests.total() <= 5
+        await cluster.service.mirrors.set_token(BOB, "copy", "new-token")
+        await cluster.reaches("current", 3)
+
+
+@simulated
+async def test_another_voter_takes_over_and_knows_what_the_first_has_written():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=5, topic=5)
+        first = cluster.sender("bob/web")
+        cluster.other_host.protected.add(TOPIC)
+        await cluster.put(TOPIC, 6)
+        await cluster.put(MAIN, 7)
+        await until(lambda: cluster.theirs[MAIN] == oid(7), 10, 0.1)
+        await cluster[first].crash()
+        cluster.other_host.protected.clear()
+        await cluster.put(MAIN, 3)
+        await cluster.reaches("current", 30)
+        assert cluster.theirs == {MAIN: oid(3), TOPIC: oid(6)}
+
+
+@simulated
+async def test_the_first_copy_is_made_although_all_nodes_stop_before_it():
+    async with MirrorCluster() as cluster:
+        await cluster.hook("bob/*")
+        await cluster.put(MAIN, 1)
+        await asyncio.sleep(70)
+        await cluster.mirror()
+        for node in cluster.nodes:
+            await cluster[node].crash()
+        assert not cluster.theirs
+        for node in cluster.nodes:
+            await cluster[node].start()
+        await until(lambda: cluster.theirs, 30, 0.1)
+
+
+@pytest.mark.parametrize("newest", [3, 1], ids=["moved-on", "returned"])
+@simulated
+async def test_a_late_sender_leaves_the_newest_value(newest):
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        late = cluster.sender("bob/web")
+        is_stalled = asyncio.Event()
+        arrives = asyncio.Event()
+
+        async def stall(node):
+            if node == late and not arrives.is_set():
+                is_stalled.set()
+                await arrives.wait()
+
+        cluster.other_host.before_push = stall
+        await cluster.put(MAIN, 2)
+        await is_stalled.wait()
+        cluster.network.cut = {frozenset((late, node)) for node in cluster.nodes if node != late}
+        await asyncio.sleep(10)
+        await cluster.put(MAIN, newest)
+        await cluster.reaches("current", 30)
+        cluster.network.cut = set()
+        await asyncio.sleep(10)
+
+        arrives.set()
+        await asyncio.sleep(5)
+        values = [new for _, _, new in cluster.other_host.writes]
+        # A lease cannot tell that the ref has returned, so the late sender corrects its own write.
+        assert values == [*map(oid, [1, 2, 3] if newest == 3 else [1, 2, 1, 2, 1])]
+
+
+@simulated
+async def test_a_target_that_hangs_takes_no_slot_from_webhooks():
+    async with MirrorCluster() as cluster:
+        await cluster.hook("bob/*")
+        await cluster.mirror("bob/*")
+        cluster.other_host.away = True
+        names = [f"bob/r{number}" for number in range(20)]
+        await cluster.make(*names)
+        await asyncio.sleep(2)
+        await cluster.put(MAIN, 1)
+        await until(lambda: any(each["refs"] for each in cluster.receiver.events), 2, 0.1)
+
+
+@simulated
+async def test_deleting_a_repository_deletes_nothing_and_its_successor_overwrites_nothing():
+    async with MirrorCluster() as cluster:
+        await cluster.put(MAIN, 5)
+        await cluster.put(TOPIC, 5)
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        await cluster.drop("bob/web")
+        await asyncio.sleep(5)
+        await cluster.make("bob/web")
+        await cluster.put(MAIN, 1)
+        await cluster.fails_with("conflict")
+        assert cluster.theirs == {MAIN: oid(5), TOPIC: oid(5)}
+
+
+@simulated
+async def test_a_renamed_repository_gets_a_whole_copy_under_its_new_name():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1, topic=2)
+        await cluster.rename("bob/web", "bob/shop")
+        assert (await cluster.fails_with("target-absent")).repository == "bob/shop"
+        shop = cluster.other_host.repositories[f"{ORIGIN}/copies/shop.git"] = {MAIN: oid(1)}
+        await cluster.reaches("current", 20)
+        assert shop == cluster.theirs
+
+
+@pytest.mark.parametrize("pattern", ["bob/web", "bob/*"])
+@simulated
+async def test_a_transferred_repository_is_no_longer_sent(pattern):
+    async with MirrorCluster() as cluster:
+        await cluster.put(MAIN, 1)
+        await cluster.mirror(pattern)
+        await cluster.reaches("current")
+        await cluster.rename("bob/web", "eve/web")
+        await cluster.put(MAIN, 2, "eve/web")
+        await asyncio.sleep(30)
+        assert cluster.theirs == {MAIN: oid(1)}
+
+
+@simulated
+async def test_the_mirror_of_a_disabled_owner_waits():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        await cluster.edit({"bob": {"disabled": True}})
+        await cluster.put(MAIN, 1)
+        await asyncio.sleep(3)
+        (problem,) = (await cluster.service.mirrors.state(ADA, "copy")).problems
+        assert problem.code == "owner-disabled"
+        assert not cluster.theirs
+        await cluster.edit({"bob": {"disabled": False}})
+        await cluster.reaches("current", 20)
+        assert cluster.theirs
+
+
+@simulated
+async def test_an_imported_mirror_is_paused_and_a_staging_copy_cannot_resume_it():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        exported = as_json(cluster.service.access.state.hook("hook:copy"), hashes=True)
+        await cluster.service.mirrors.remove(BOB, "copy")
+        await cluster.edit({"hook:copy": exported})
+        await cluster.put(MAIN, 2)
+        await asyncio.sleep(5)
+        assert (await cluster.reaches("paused")).problems[0].code == "paused"
+
+        await cluster.service.restorations.begin(Restoration("other"), by=OPERATOR)
+        with pytest.raises(RecordRefused, match="gitquorum take-over"):
+            await cluster.service.mirrors.resume(BOB, "copy")
+        assert cluster.theirs == {MAIN: oid(1)}
+
+        await cluster.service.restorations.take_over(by=OPERATOR)
+        await cluster.reaches("paused")
+        await cluster.service.mirrors.resume(BOB, "copy")
+        await cluster.reaches("current")
+        assert cluster.theirs == {MAIN: oid(2)}
+
+
+@simulated
+async def test_a_token_is_useless_in_a_record_with_another_url():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        await cluster.edit({"hook:copy": {"url": f"{ORIGIN}/eve/web.git"}})
+        requests = cluster.other_host.requests.total()
+        await cluster.put(MAIN, 2)
+        await asyncio.sleep(5)
+        await cluster.fails_with("token-unreadable")
+        assert cluster.other_host.requests.total() == requests
+
+
+@pytest.mark.parametrize(("copies", "state"), [(3, "paused"), (1, "current"), (0, "current")])
+@simulated
+async def test_mirrors_pause_if_all_nodes_start_from_copies(copies, state):
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        await asyncio.sleep(10)
+        restarted = cluster.nodes[:copies] or cluster.nodes
+        for node in restarted:
+            await cluster[node].crash()
+        for node in restarted:
+            file = cluster[node].data_stamp
+            file.stamp = replace(file.stamp, is_copy=bool(copies))
+            await cluster[node].start()
+        await asyncio.sleep(10)
+        await cluster.put(MAIN, 2)
+        await asyncio.sleep(5)
+        await cluster.reaches(state)
+        assert cluster.theirs[MAIN] == oid(1 if state == "paused" else 2)
+
+        await cluster.service.mirrors.resume(BOB, "copy")
+        await asyncio.sleep(20)
+        await cluster.reaches("current")
+
+
+@simulated
+async def test_mirrors_pause_when_an_operator_accepts_a_loss():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        survivor, *lost = cluster.nodes
+        for node in lost:
+            await cluster[node].crash()
+        for node in lost:
+            cluster[node].wipe()
+            await cluster[node].start()
+        await asyncio.sleep(10)
+        await cluster[lost[0]].runtime.membership.rejoin_from(frozenset([survivor]))
+        await asyncio.sleep(60)
+        await cluster.reaches("paused")
+
+
+@pytest.mark.parametrize(
+    ("url", "repos", "token", "refusal"),
+    [
+        ("https://elsewhere.example.org/web.git", ["bob/web"], TOKEN, "mirror_targets"),
+        ("https://{name}.example.org/web.git", ["bob/*"], TOKEN, "invalid URL"),
+        (f"https://bob:{TOKEN}@other.example.org/web.git", ["bob/web"], TOKEN, "no user"),
+        (f"{WEB}?x", ["bob/web"], TOKEN, "query"),
+        (WEB, ["bob/*"], TOKEN, "needs {name}"),
+        (WEB, ["bob/web"], f"{TOKEN}\nX: y", "without spaces"),
+        (WEB, ["bob/web"], "wrong", "refuses the token"),
+        (f"{ORIGIN}/copies/absent.git", ["bob/web"], TOKEN, "does not exist"),
+    ],
+)
+@simulated
+async def test_a_mirror_that_cannot_work_is_not_added(url, repos, token, refusal):
+    async with MirrorCluster() as cluster:
+        with pytest.raises(RecordRefused, match=refusal) as refused:
+            await cluster.service.mirrors.add(BOB, "copy", url, repos, token)
+        assert TOKEN not in str(refused.value)
+        assert not await cluster.service.mirrors.states(BOB)
+
+
+@simulated
+async def test_a_writer_can_neither_add_a_mirror_nor_see_one():
+    async with MirrorCluster() as cluster:
+        await cluster.edit({"bob/web": {"grants": {"eve": "write"}}})
+        with pytest.raises(AccessRefused):
+            await cluster.service.mirrors.add(EVE, "theirs", WEB, ["bob/web"], TOKEN)
+        assert not cluster.other_host.requests
+        await cluster.mirror()
+        assert not await cluster.service.mirrors.states(EVE)
+        with pytest.raises(HookAbsent):
+            await cluster.service.mirrors.set_token(EVE, "copy", "other")
+
+
+@simulated
+async def test_mirrors_and_webhooks_share_only_their_names():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror()
+        await cluster.hook("bob/web")
+        assert [each.name for each in await cluster.service.hooks.states(BOB)] == ["ci"]
+        assert [each.name for each in await cluster.service.mirrors.states(BOB)] == ["copy"]
+        with pytest.raises(HookAbsent):
+            await cluster.service.hooks.test(BOB, "copy")
+        with pytest.raises(HookAbsent):
+            await cluster.service.mirrors.remove(BOB, "ci")
+        with pytest.raises(HookExists, match="push mirror"):
+            await cluster.hook("bob/web", name="copy")
+
+
+@simulated
+async def test_a_mirror_needs_level_6():
+    async with MirrorCluster(level=5) as cluster:
+        with pytest.raises(RecordRefused, match="level 6"):
+            await cluster.mirror()
