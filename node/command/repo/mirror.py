@@ -1,12 +1,11 @@
 """``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even
 an isolated one.
 
-Git sends a password only when challenged. A node without a majority cannot issue a challenge,
-because it does not know whether the repository is public. So the credential is sent with the first
-request. It is passed in git's environment, where ``ps`` does not show it.
-
-Large files are downloaded straight from the node. Neither git-lfs nor a committed ``.lfsconfig`` is
-involved.
+    mirror_git.py         the bare repository
+    mirror_files.py       its large files
+    mirror_releases.py    its releases
+    mirror_id.py          ``--id``
+    mirror_all.py         ``--all``, with ``mirror_folder.py`` and ``mirror_stored.py``
 """
 
 from pathlib import Path
@@ -15,26 +14,40 @@ from typing import Annotated
 import typer
 
 from node.answers.repositories import Repository
-from node.client import trust
-from node.client.errors import CommandError
-from node.client.repositories import clone_url, format_in, path_of, repository_name
+from node.client.errors import CommandError, Exit
+from node.client.repositories import path_of, repository_name
 from node.client.rest import LOCAL, authorization, get
-from node.client.sending.local import LocalGitFailed, LocalRepository
-from node.command.options import ById, NodeUrl, RepoName
+from node.client.sending.local import LocalRepository
+from node.client.wording import counted
+from node.command.options import ById, NodeUrl
 from node.command.output import Output
-from node.command.repo.mirror_files import download_all, report
-from node.importing import Remote, pointers_in
-from node.protocol.model.names import BadRepositoryName, RepositoryName
+from node.command.repo import mirror_git
+from node.command.repo.mirror_files import Downloads, committed_files, report
+from node.command.repo.mirror_releases import RELEASES, list_releases, save_releases
+
+ALL_FOLDER = "repositories"
 
 
 def mirror(
     url: NodeUrl,
-    name: RepoName,
+    name: Annotated[
+        str | None,
+        typer.Argument(
+            help=f"owner/name. With --all, the destination instead. Default: {ALL_FOLDER}.",
+            metavar="OWNER/REPO",
+        ),
+    ],
     folder: Annotated[
         Path | None, typer.Argument(help="Destination. Default: REPO.git in this folder.")
     ],
     output: Output,
     *,
+    all_: Annotated[
+        bool,
+        typer.Option(
+            "--all", help="Save every repository that you may read, with all its stored files."
+        ),
+    ] = False,
     local: Annotated[
         bool,
         typer.Option("--local", help="Read from the node without a quorum. The data may be stale."),
@@ -44,136 +57,90 @@ def mirror(
         bool,
         typer.Option(
             "--missing-files",
-            help="Succeed even if no node can send a stored large file. It is still listed.",
+            help="Succeed even if a stored large file cannot be saved. It is still listed.",
         ),
     ] = False,
 ) -> None:
-    """Create or update a local bare mirror of a repository, with its default branch and large
-    files.
+    """Create or update a local bare mirror of a repository, with its default branch, large files
+    and releases.
+
+    To take everything with you, run: gitquorum repo mirror --all FOLDER. It saves every repository
+    and wiki, and lists what it leaves out. If it is interrupted, run it again.
 
     With --id, a cluster admin can also save a repository in the trash, an outpost, or the old copy
     left by a recovery.
+
+    This command writes to your disk, and only when you run it. To have the cluster keep a copy on
+    another server current, see: gitquorum push-mirror.
     """
-    if by_id:
+    if all_:
+        if folder:
+            raise CommandError("--all takes only a folder, and no repository", Exit.USAGE)
+        if by_id or local:
+            raise CommandError("--all cannot be used with --id or --local", Exit.USAGE)
         # Imported late, to keep other mirror runs fast.
+        from node.command.repo.mirror_all import mirror_all
+
+        mirror_all(url, Path(name or ALL_FOLDER), output, missing_files=missing_files)
+    elif name is None:
+        raise CommandError("name a repository as OWNER/REPO, or use --all", Exit.USAGE)
+    elif by_id:
         from node.command.repo.mirror_id import mirror_id
 
         mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
-        return
+    else:
+        _mirror_one(url, name, folder, output, local=local, missing_files=missing_files)
+
+
+def _mirror_one(
+    url: str, name: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool
+) -> None:
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
     copy = LocalRepository(target)
     headers = {**authorization(url), **(LOCAL if local else {})}
-    given = [
-        ("http.extraHeader", f"{header}: {value}") for header, value in headers.items()
-    ] + trust.git_settings(url)
-    source = Remote(clone_url(url, str(repository)), given)
+    source = mirror_git.remote_of(url, repository, headers)
     new = not target.exists() or (target.is_dir() and not any(target.iterdir()))
     if new:
-        source.git(
-            "clone",
-            "--mirror",
-            "--",
-            source.url,
-            str(target),
-            options=("-c", "clone.defaultRemoteName=origin"),
-        )
+        mirror_git.clone(source, target)
     else:
-        if not _is_mirror(url, copy, repository, local=local):
+        if not mirror_git.is_mirror(url, copy, repository, local=local):
             raise CommandError(
                 f"{target} exists and is not a mirror of {repository}: choose another folder"
             )
         found = get(url, path_of(repository), local=local)
         if found.ok:
-            _follow_format(copy, found.body_as(Repository))
-        source.fetch(copy.path, ["+refs/*:refs/*"])
+            mirror_git.follow_format(copy, found.body_as(Repository))
+        mirror_git.fetch(source, copy)
     stored = get(url, path_of(repository), local=local).require(
         f"{target} may lack large files", Repository
     )
-    _follow(copy, url, stored)
-    storage = copy.path / "lfs"
-    pointers = pointers_in(copy, copy.refs().values())
-    wanted = [each for each in pointers if not each.is_in(storage)]
-    lacking = download_all(url, str(repository), headers, wanted, storage, output)
-    if stored.get("large_files", 0) > len(pointers):
+    mirror_git.follow(copy, url, stored)
+
+    downloads = Downloads(url, repository, headers, copy, output)
+    downloads.save(committed_files(copy))
+    releases = list_releases(url, repository, local=local)
+    if releases is None:
+        output.warning("this node does not serve releases, so the mirror leaves them out")
+        releases = []
+    kept = save_releases(releases, target, downloads)
+    if stored.get("large_files", 0) > downloads.uploaded_count:
         output.progress(
             f"{name} also stores large files that its commits do not point to; "
-            "a mirror leaves those out"
+            "only repo mirror --all saves those"
         )
-    result = {"repo_id": str(repository), "folder": str(target), "new": new}
-    report(
-        result,
-        f"{'mirrored' if new else 'updated'} {name}: {target}",
-        lacking,
-        output,
-        accepted=missing_files,
-    )
 
-
-def _follow(copy: LocalRepository, url: str, repository: Repository) -> None:
-    """Updates the mirror's default branch, address and description, because a fetch does not update
-    them."""
-    copy.run("symbolic-ref", "HEAD", repository["head"])
-    if not _origin(copy).lower().endswith(f"/{repository['repo_id'].lower()}.git"):
-        copy.run("config", "remote.origin.url", clone_url(url, repository["repo_id"]))
-    # Compare with the description saved by the last run, so that edits made only in the mirror are
-    # preserved.
-    about = repository.get("about", "")
-    if about != copy.run("config", "--default=", "gitquorum.about"):
-        (copy.path / "description").write_text(f"{about}\n", encoding="utf-8")
-        copy.run("config", "--", "gitquorum.about", about)
-
-
-def _follow_format(copy: LocalRepository, repository: Repository) -> None:
-    """Switches an empty mirror to the repository's object format (set by the first push). Raises
-    ``CommandError`` if the mirror has objects of another format."""
-    present = copy.object_format()
-    object_format = format_in(repository)
-    if copy.packed_bytes() or any(copy.path.glob("objects/??/*")):
-        if present is object_format:
-            return
-        formats = (
-            f"{copy.path} has the object format {present.value}, "
-            f"and the repository now has {object_format.value}"
-        )
-        raise CommandError(f"{formats}: choose another folder")
-    if present is not object_format:
-        copy.run("config", "core.repositoryformatversion", "1")
-        copy.run("config", "extensions.objectformat", object_format.value)
-    _empty_reftable(copy, repository["head"])
-
-
-def _empty_reftable(copy: LocalRepository, head: str) -> None:
-    """Removes the tables of a mirror without objects, whose only ref is HEAD. Each table records a
-    hash function, and git cannot read one of another format. This is done on every run, because
-    0.4.0 changed the format and kept the tables."""
-    listing = copy.path / "reftable" / "tables.list"
-    if listing.exists():
-        listing.write_bytes(b"")
-        for table in listing.parent.glob("*.ref"):
-            table.unlink()
-        copy.run("symbolic-ref", "HEAD", head)
-
-
-def _is_mirror(url: str, copy: LocalRepository, repository: RepositoryName, *, local: bool) -> bool:
-    """Whether the folder is a mirror of this repository. The mirror may come from any node, and may
-    use an old name. In any other folder, such as a working copy's ``.git``, the fetch would delete
-    unrelated refs."""
-    try:
-        if copy.run("rev-parse", "--is-bare-repository") != "true":
-            return False
-        earlier = RepositoryName.parse("/".join(_origin(copy).removesuffix(".git").split("/")[-2:]))
-    except (LocalGitFailed, BadRepositoryName):
-        return False
-    if earlier.key == repository.key:
-        return True
-    one, other = (get(url, path_of(each), local=local) for each in (earlier, repository))
-    return (
-        one.ok
-        and other.ok
-        and one.body_as(Repository)["repo_id"] == other.body_as(Repository)["repo_id"]
-    )
-
-
-def _origin(copy: LocalRepository) -> str:
-    return copy.run("config", "--default=", "remote.origin.url")
+    lines = [f"{'mirrored' if new else 'updated'} {name}: {target}"]
+    if releases:
+        lines.append(f"it has {counted(len(releases), 'release')} in {target / RELEASES}")
+    if kept:
+        lines.append("it keeps these, which the cluster no longer shows:")
+        lines += (f"  {path}" for path in kept)
+    result = {
+        "repo_id": str(repository),
+        "folder": str(target),
+        "new": new,
+        "releases": len(releases),
+        "kept": list(map(str, kept)),
+    }
+    report(result, "\n".join(lines), downloads.lacking, output, accepted=missing_files)

@@ -17,6 +17,7 @@ from node.client.sending.local import LocalRepository
 from node.command.output import Output
 from node.command.repo.mirror_files import NEVER_UPLOADED, Lack, report
 from node.importing import pointers_in
+from node.protocol.model.metadata_refs import RELEASES_REF
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
@@ -57,6 +58,10 @@ def mirror_id(
         for each in pointers_in(copy, copy.refs().values())
         if not each.file_in(target / "lfs").exists()
     }
+    if RELEASES_REF in register.refs:
+        output.warning(
+            f"--id leaves out the notes and file names of releases; their files are in {target}/lfs"
+        )
     result = {"id": name.key, "folder": str(target), "new": True}
     summary = f"mirrored --id {repository}: {target}"
     report(result, summary, lacking, output, accepted=missing_files)
