@@ -23,6 +23,7 @@ from node.client.errors import CommandError
 from node.client.repositories import SELFCHECK_REPOSITORY, each_listed, path_of, repository_name
 from node.client.rest import (
     LINEARIZABLE,
+    WHERE_TOKENS_ARE,
     NodeSilent,
     authorization,
     first_alive,
@@ -100,10 +101,12 @@ def mirror_all(url: str, path: Path, output: Output, *, missing_files: bool) -> 
     """Raises ``CommandError``, after printing the result, if something was not saved."""
     who = get(url, "/whoami").require("your credential cannot be checked", WhoAmI)
     is_admin = who["cluster_admin"]
+    is_anonymous = not (is_admin or who["account"])
+    names = _names(url, is_admin=is_admin)
+    if is_anonymous and not names:
+        raise CommandError(f"you are not signed in, and no repository is public {WHERE_TOKENS_ARE}")
+    trash = [] if is_anonymous else list(trashed(url))
     with opened(path, output) as folder:
-        names = _names(url, is_admin=is_admin)
-        has_account = is_admin or who["account"]
-        trash = list(trashed(url)) if has_account else []
         outcome = Outcome(path, _left_out(who), trash)
         _save_each(url, names, folder, outcome, output, is_admin=is_admin)
         shown = {each.folder for each in outcome.saved}
@@ -136,7 +139,7 @@ def _names(url: str, *, is_admin: bool) -> list[str]:
 
 
 def _left_out(who: WhoAmI) -> list[str]:
-    lines = []
+    lines: list[str] = []
     if not who["cluster_admin"]:
         lines += (
             f"repositories that {who['name']} may not read; a cluster admin can save them all",

@@ -93,7 +93,7 @@ def save_releases(releases: Sequence[Release], mirror: Path, downloads: Download
 def _save_release(release: Release, folder: Path, downloads: Downloads) -> set[Path]:
     """Returns the paths of the assets that it has saved."""
     folder.mkdir(parents=True, exist_ok=True)
-    placed = set()
+    placed: set[Path] = set()
     described: list[dict[str, Any]] = []
     for asset, path in zip(release["assets"], _asset_paths(release["assets"]), strict=True):
         stored = downloads.saved_path(_sha256_of(asset))
@@ -115,7 +115,7 @@ def _asset_paths(assets: Sequence[Asset]) -> list[str]:
     """Some file systems ignore case and Unicode normalization. If a name would collide there with
     an earlier one, the asset gets a folder of its own."""
     paths = []
-    taken = set()
+    taken: set[str] = set()
     for asset in assets:
         name = _file_name(asset["name"], NAME_LENGTH_MAX)
         key = normalize("NFKD", name).casefold()

@@ -267,7 +267,7 @@ async def test_a_repository_that_is_deleted_during_the_run_does_not_count_as_sav
         assert names_in(await user.save(code=1), "failed") == [WEB]
 
 
-async def test_wrong_arguments_and_a_foreign_folder_are_refused(tmp_path, capsys):
+async def test_wrong_arguments_a_foreign_folder_and_a_missing_token_are_refused(tmp_path, capsys):
     async with leaving(tmp_path, capsys) as user:
         user.folder.mkdir()
         (user.folder / "thesis").write_text("mine")
@@ -277,6 +277,11 @@ async def test_wrong_arguments_and_a_foreign_folder_are_refused(tmp_path, capsys
         ran = await user.shell.run(f"repo mirror --all {user.folder}", code=2)
         assert "choose a new or empty folder" in ran.err
         assert os.listdir(user.folder) == ["thesis"]
+
+        user.shell.token = ""
+        ran = await user.shell.run(f"repo mirror --all {new}", code=1)
+        assert "you are not signed in" in ran.err
+        assert not new.exists()
 
 
 def test_two_commands_cannot_write_one_folder(tmp_path):
