@@ -1,4 +1,4 @@
-"""Checks the table of accepted and refused objects in docs/use/git.md. Pushes one object for each
+"""Checks the table of accepted and refused objects in docs/reference/git.md. Pushes one object for each
 ``git fsck`` message that a push can trigger, skipping messages unknown to the installed git."""
 
 import re
@@ -141,8 +141,8 @@ OBJECTS: dict[str, list[Thing]] = {
 
 
 def documented() -> Iterator[tuple[str, str]]:
-    """Yields (message, outcome) for each message in the table in docs/use/git.md."""
-    page = (ROOT / "docs/use/git.md").read_text()
+    """Yields (message, outcome) for each message in the table in docs/reference/git.md."""
+    page = (ROOT / "docs/reference/git.md").read_text()
     _, _, section = page.partition("## Object checks")
     for line in section.partition("\n## ")[0].splitlines():
         if line.startswith("| `"):
