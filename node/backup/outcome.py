@@ -66,7 +66,7 @@ class BackupOutcome:
             raise CommandError(f"{problem}: run the backup again with another --node")
         if self.incomplete:
             problem = f"{name} lacks large files of {', '.join(self.incomplete)}"
-            raise CommandError(f"{problem}: see 'Lost files' in docs/use/large-files.md")
+            raise CommandError(f"{problem}: see 'Lost files' in docs/reference/large-files.md")
         if self.unsearched:
             problem = f"git cannot read {', '.join(self.unsearched)} in {name}"
             raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")

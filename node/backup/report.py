@@ -140,7 +140,7 @@ class Report:
         if self.lacking:
             raise CommandError(
                 f"the backup lacks {counted(self.lacking, 'large file')}: "
-                "see 'Lost files' in docs/use/large-files.md"
+                "see 'Lost files' in docs/reference/large-files.md"
             )
         if self.incomplete:
             advice = "to use what has arrived, see 'Large repositories' in docs/run/backup.md"

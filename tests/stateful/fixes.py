@@ -33,7 +33,7 @@ _FIXES = (
     ),
     Mutation(
         "default-branch",
-        "docs/use/git.md",
+        "docs/reference/git.md",
         "A branch that a tool keeps never becomes the default.",
         (replaced(default_branch, "_is_kept_by_tool", lambda branch: False),),
         scenario="push_a_tools_branch_first",

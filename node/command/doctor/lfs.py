@@ -110,7 +110,7 @@ def _never_uploaded(found: MissingFilePage) -> Check:
 def bucket_works(statuses: Statuses) -> list[Check]:
     fix = (
         "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: "
-        "docs/use/large-files.md"
+        "docs/reference/large-files.md"
     )
     problems = by_answer(statuses, "lfs_store_problem")
     return [

@@ -44,12 +44,14 @@ def node_configuration(node: ClusterNode) -> Check:
         if config.hook_targets:
             read_hook_key(config.hook_key)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), "docs/use/webhooks.md, For operators")
+        return Check(
+            "configuration", "problem", str(error), "docs/reference/webhooks.md, For operators"
+        )
     try:
         if config.ssh_url:
             read_host_keys(config.ssh_host_keys)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), "docs/use/git.md, Host keys")
+        return Check("configuration", "problem", str(error), "docs/reference/git.md, Host keys")
     found = None if certificate is None else certificate.validity.finding(datetime.now(UTC))
     if found:
         commands = (_renew(node),) if found.renewable else ()

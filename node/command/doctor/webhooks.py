@@ -109,7 +109,7 @@ def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     if names:
         fix = (
             "put the old hook.key on every node, "
-            "or set each secret again through GitHub's API (docs/use/webhooks.md)"
+            "or set each secret again through GitHub's API (docs/reference/webhooks.md)"
         )
         return [
             Check(

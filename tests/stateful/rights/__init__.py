@@ -1,4 +1,4 @@
-"""The subject *rights*: who may do what, as ``docs/use/access.md`` describes it.
+"""The subject *rights*: who may do what, as ``docs/reference/access.md`` describes it.
 
     model.py      accounts, groups, repositories and credentials, by identity
     decisions.py  what the manual allows a caller to do

@@ -1,4 +1,4 @@
-"""What the manual allows a caller to do. The sections are those of ``docs/use/access.md``."""
+"""What the manual allows a caller to do. The sections are those of ``docs/reference/access.md``."""
 
 from typing import NamedTuple
 

@@ -22,7 +22,7 @@ from tests.simulation.planted.planting import Mutation, replaced, rewritten
 
 
 def _fix(name, rule, removes, *patches):
-    return Mutation(name, "docs/use/access.md", removes, patches, scenario=rule)
+    return Mutation(name, "docs/reference/access.md", removes, patches, scenario=rule)
 
 
 async def _true(*_):

@@ -1,5 +1,6 @@
-"""Checks the table of accepted and refused objects in docs/reference/git.md. Pushes one object for each
-``git fsck`` message that a push can trigger, skipping messages unknown to the installed git."""
+"""Checks the table of accepted and refused objects in docs/reference/git.md. Pushes one object for
+each ``git fsck`` message that a push can trigger, skipping messages unknown to the installed git.
+"""
 
 import re
 import subprocess
