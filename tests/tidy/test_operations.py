@@ -1,4 +1,4 @@
-"""Every field of /health is documented in docs/run/monitoring.md, and every log event in
+"""Every field of /health is documented in docs/reference/health.md, and every log event in
 docs/reference/log.md."""
 
 import ast
@@ -9,10 +9,7 @@ from pathlib import Path
 from node.answers.nodes import Health
 
 ROOT = Path(__file__).parents[2]
-PAGES = "".join(
-    (ROOT / "docs" / page).read_text()
-    for page in ("run/deploy.md", "run/monitoring.md", "reference/log.md")
-)
+PAGES = "".join((ROOT / "docs/reference" / page).read_text() for page in ("health.md", "log.md"))
 
 WRITTEN = {
     "log": ("info", "warning", "error", "exception"),
