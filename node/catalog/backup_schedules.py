@@ -9,9 +9,11 @@ clock, and counts as long ago, so it can neither postpone a run nor make a backu
 """
 
 from collections.abc import Mapping
+from datetime import datetime, timedelta
 from functools import lru_cache
 from math import inf
 from typing import Annotated, Literal
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 import msgspec
 from msgspec.structs import replace
@@ -50,7 +52,9 @@ class Plan(_Record, frozen=True):
     """The node whose machine has the folder. It is empty for a bucket."""
     every_h: Hours = 24
     at_minute: Annotated[int, msgspec.Meta(ge=0, lt=24 * 60)] = 0
-    """The time of one of the day's runs, in minutes after midnight UTC."""
+    """The time of one of the day's runs, in minutes after midnight in ``zone``."""
+    zone: Annotated[str, msgspec.Meta(max_length=64)] = ""
+    """A time zone such as ``Europe/Berlin``. It is empty for UTC."""
     verify_days: Annotated[int, msgspec.Meta(ge=0, le=366)] = 0
     """The interval between verifications, or 0 for none."""
     keep: Mapping[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
@@ -59,6 +63,11 @@ class Plan(_Record, frozen=True):
     @property
     def key(self) -> str:
         return folder_key(self.node) if self.node else BUCKET_KEY
+
+    def utc_minute(self, now_ms: int) -> int:
+        """Returns ``at_minute`` in UTC, which changes with summer time.
+        A node that does not know the zone assumes UTC, so that the backups go on."""
+        return (self.at_minute - (offset_minutes(self.zone, now_ms) or 0)) % (24 * 60)
 
 
 class Run(_Record, frozen=True):
@@ -119,6 +128,15 @@ class Schedule(_Record, frozen=True):
 
 def folder_key(node: str) -> str:
     return f"{PREFIX}folder/{node.replace('.', '%2E')}"
+
+
+def offset_minutes(zone: str, at_ms: int) -> int | None:
+    """Returns how far the zone is ahead of UTC at that time, or ``None`` if it is unknown."""
+    try:
+        local = datetime.fromtimestamp(at_ms / 1000, ZoneInfo(zone))
+    except (ZoneInfoNotFoundError, ValueError, OSError):
+        return None
+    return (local.utcoffset() or timedelta()) // timedelta(minutes=1)
 
 
 def schedules_in(lists: Lists) -> dict[str, Schedule]:
@@ -182,7 +200,8 @@ def _may_repeat(schedule: Schedule, task: Task, now_ms: int) -> bool:
 
 def _began_before_its_time(schedule: Schedule, run: Run, now_ms: int) -> bool:
     """Whether a regular time for a backup has come since the run began."""
-    since_ms = (now_ms - schedule.plan.at_minute * MINUTE_MS) % schedule.interval_ms("backup")
+    at_ms = schedule.plan.utc_minute(now_ms) * MINUTE_MS
+    since_ms = (now_ms - at_ms) % schedule.interval_ms("backup")
     return age_ms(run.started_ms, now_ms) > since_ms
 
 

@@ -1,13 +1,14 @@
 """The options that say when scheduled backups are made, and which of them are kept."""
 
+import os
 import re
+import time
 from dataclasses import dataclass
-from datetime import datetime, timedelta
 from typing import Annotated, cast, get_args
 
 import typer
 
-from node.catalog.backup_schedules import Hours, Plan
+from node.catalog.backup_schedules import Hours, Plan, offset_minutes
 from node.client.errors import CommandError, Exit
 from node.client.wording import counted
 
@@ -25,39 +26,66 @@ class PlanOptions:
         int, typer.Option(metavar="HOURS", help="The interval: 1, 2, 3, 4, 6, 8, 12 or 24 hours.")
     ] = 24
     at: Annotated[
-        str, typer.Option(metavar="HH:MM", help="The time of one run, by this machine's clock.")
+        str,
+        typer.Option(
+            metavar="HH:MM",
+            help=(
+                "When the backup runs, by this machine's clock. With --every, the other runs are "
+                "counted from this time."
+            ),
+        ),
     ] = "02:30"
     keep: Annotated[int | None, _count("Keep the last N backups.")] = None
-    keep_hourly: Annotated[int | None, _count("Keep one for each of the last N hours.")] = None
-    keep_daily: Annotated[int | None, _count("Keep one for each of the last N days.")] = None
-    keep_monthly: Annotated[int | None, _count("Keep one for each of the last N months.")] = None
+    keep_hourly: Annotated[int | None, _count("Keep one backup for each of the last N hours.")] = (
+        None
+    )
+    keep_daily: Annotated[int | None, _count("Keep one backup for each of the last N days.")] = None
+    keep_monthly: Annotated[
+        int | None, _count("Keep one backup for each of the last N months.")
+    ] = None
     keep_all: Annotated[
-        bool, typer.Option("--keep-all", help="Remove none, as with credentials that cannot.")
+        bool,
+        typer.Option(
+            "--keep-all", help="Never remove a backup. Use this if the credentials cannot delete."
+        ),
     ] = False
     verify_every: Annotated[
         int,
-        typer.Option(min=0, max=366, metavar="DAYS", help="How often to verify. 0 means never."),
+        typer.Option(
+            min=0,
+            max=366,
+            metavar="DAYS",
+            help="Days between verifications of the backups. 0 means never.",
+        ),
     ] = 7
 
     def plan(self, destination: str, node: str) -> Plan:
         """Raises ``CommandError``."""
         if self.every not in get_args(Hours):
             raise CommandError("--every must be 1, 2, 3, 4, 6, 8, 12 or 24 hours", Exit.USAGE)
+        at_minute, zone = self._time_and_zone()
         return Plan(
             destination=destination,
             node=node,
             every_h=cast("Hours", self.every),
-            at_minute=self._utc_minute(),
+            at_minute=at_minute,
+            zone=zone,
             verify_days=self.verify_every,
             keep=self._kept(is_folder=bool(node)),
         )
 
-    def _utc_minute(self) -> int:
+    def _time_and_zone(self) -> tuple[int, str]:
+        """If this machine's zone has no known name, the time is converted to UTC."""
         if not re.fullmatch(r"([01][0-9]|2[0-3]):[0-5][0-9]", self.at):
             raise CommandError("write --at like 02:30", Exit.USAGE)
         hour, minute = map(int, self.at.split(":"))
-        offset = datetime.now().astimezone().utcoffset() or timedelta()
-        return (60 * hour + minute - offset // timedelta(minutes=1)) % (24 * 60)
+        at_minute = 60 * hour + minute
+        now = time.time()
+        offset = time.localtime(now).tm_gmtoff // 60
+        zone = _own_zone()
+        if offset_minutes(zone, int(now * 1000)) == offset:
+            return at_minute, zone
+        return (at_minute - offset) % (24 * 60), ""
 
     def _kept(self, *, is_folder: bool) -> dict[str, int]:
         counts = {
@@ -72,6 +100,14 @@ class PlanOptions:
         if given or self.keep_all:
             return given
         return NIGHTLY_FOLDER if is_folder and self.every == 24 else USUAL
+
+
+def _own_zone() -> str:
+    """Returns the name of this machine's time zone, which may be invalid."""
+    setting = os.environ.get("TZ", "/etc/localtime").removeprefix(":")
+    if setting.startswith("/"):
+        return os.path.realpath(setting).rpartition("/zoneinfo/")[2]
+    return setting
 
 
 def when(every_h: int, utc_time: str) -> str:

@@ -6,6 +6,7 @@ timer instead.
 """
 
 import os
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Annotated, Any
@@ -67,11 +68,12 @@ def schedule_backup(
     ] = False,
     dry_run: DryRun = False,
 ) -> None:
-    """Let the cluster back itself up with its shared keys, now and regularly, and verify the
-    backups. Run it as root on a node's machine, or in a node's container.
+    """Schedule regular backups, and make the first one now. Run it as root on a node's machine, or
+    in a node's container.
 
-    By default, it keeps 24 hourly, 30 daily and 12 monthly backups, or the last 30 of a nightly
-    backup to a folder."""
+    The backups include the cluster's shared keys, and the cluster verifies them regularly. By
+    default, it keeps 24 hourly, 30 daily and 12 monthly backups. For a nightly backup to a folder,
+    it keeps the last 30."""
     actions = (show, now, off).count(True)
     if not (actions or path):
         raise CommandError(
@@ -133,7 +135,7 @@ class _Command:
         )
 
     def _steps(self, plan: Plan, destination: Destination) -> list[str]:
-        hour, minute = divmod(plan.at_minute, 60)
+        hour, minute = divmod(plan.utc_minute(int(time.time() * 1000)), 60)
         times = when(plan.every_h, f"{hour:02}:{minute:02}")
         runner = plan.node or "any healthy node"
         steps = [

@@ -15,7 +15,7 @@ State = Literal["ok", "warning", "pending", "failed", "overdue", "held", "off"]
 
 def report(schedule: Schedule, now_ms: int, *, held: bool) -> ScheduledBackup:
     plan = schedule.plan
-    hour, minute = divmod(plan.at_minute, 60)
+    hour, minute = divmod(plan.utc_minute(now_ms), 60)
     return ScheduledBackup(
         destination=plan.destination,
         node_id=plan.node,

@@ -3,6 +3,7 @@ was completed. The backups themselves are scripted."""
 
 import asyncio
 from contextlib import asynccontextmanager
+from datetime import datetime
 from math import inf
 from unittest.mock import patch
 
@@ -369,6 +370,24 @@ def test_a_backup_is_due_once_its_time_has_come(every_h, last_h, now_h, is_due):
     plan = Plan(BUCKET.destination, every_h=every_h, at_minute=150)
     schedule = completed(MIDNIGHT_MS + int(last_h * HOUR_MS), plan)
     assert (due(schedule, MIDNIGHT_MS + int(now_h * HOUR_MS)) == "backup") == is_due
+
+
+@pytest.mark.parametrize(
+    ("zone", "day", "utc_time"),
+    [
+        ("Europe/Berlin", "2027-01-15", "01:30"),
+        ("Europe/Berlin", "2027-07-15", "00:30"),
+        ("Asia/Tokyo", "2027-07-15", "17:30"),
+        ("No/Such_Zone", "2027-07-15", "02:30"),
+    ],
+)
+def test_the_time_of_a_backup_follows_summer_time(zone, day, utc_time):
+    at_ms = int(datetime.fromisoformat(f"{day}T{utc_time}Z").timestamp() * 1000)
+    plan = Plan(BUCKET.destination, at_minute=150, zone=zone)
+    schedule = completed(at_ms - DAY_MS + 1000, plan)
+    assert due(schedule, at_ms - 1000) is None
+    assert due(schedule, at_ms) == "backup"
+    assert report(schedule, at_ms, held=False)["at"] == utc_time
 
 
 def test_a_backup_from_the_future_is_not_reported_as_recent():
