@@ -228,7 +228,8 @@ class TransactionState(TypedDict):
         dict[str, float],
         (
             "How long each phase took, in their order: judge, stage, queue, prepare, "
-            "then decide and answer, or abort."
+            "then decide and answer, or abort. A commit also has apply, which is 0 because the "
+            "client does not wait for the repository's files."
         ),
     ]
     retry_of: Annotated[str | None, "The aborted transaction that this one retried."]
