@@ -15,6 +15,7 @@ import typer
 from node import __version__
 from node.client.errors import CommandError, Exit
 from node.command.commands import RootGroup
+from node.command.help import Command
 from node.command.lazy import resume_collection
 from node.command.local.home import FOLDER, Home
 from node.common.text.printable import printable_lines
@@ -48,6 +49,7 @@ def settings(
             "--directory",
             "-C",
             envvar="GITQUORUM_HOME",
+            metavar="FOLDER",
             help="Folder of the cluster: nodes, keys, repositories and logs.",
         ),
     ] = Path(FOLDER),
@@ -71,15 +73,18 @@ def settings(
         use_folder(context, choose_home(home, context.invoked_subcommand, named=named), named=named)
 
 
-@app.command()
+@app.command(cls=Command)
 def serve(
     config: Annotated[
-        Path, typer.Option("--config", help="Configuration file of the node (TOML).")
+        Path,
+        typer.Option("--config", metavar="FILE", help="Configuration file of the node (TOML)."),
     ],
     log: Annotated[
         Path | None,
         typer.Option(
-            "--log", help="Write the log to this file. At 16 MiB it is renamed to FILE.1."
+            "--log",
+            metavar="FILE",
+            help="Write the log to this file. At 16 MiB it is renamed to FILE.1.",
         ),
     ] = None,
 ) -> None:

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 
 from node.client.errors import CommandError, Exit
 
-HELP = "such as '2027-01-05 14:00' in this machine's zone, or with UTC or +01:00 after it"
+HELP = "such as '2027-01-05 14:00'. Add UTC or +01:00 for a zone other than this machine's"
 
 _TIME = re.compile(
     r"(?P<day>\d{4}-\d\d-\d\d)[ T]+(?P<clock>\d?\d:\d\d(?::\d\d(?:\.\d+)?)?)"

@@ -1,6 +1,7 @@
 """The commands of ``gitquorum``, each declared by the function that implements it.
 
     commands     the table of all commands, with the function of each
+    help         how a command and its options are described
     options      the options that many commands share
     output       progress on stderr, results on stdout
 

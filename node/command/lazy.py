@@ -4,15 +4,16 @@ command starts quickly."""
 import ast
 import gc
 from collections import UserDict
-from copy import copy
 from functools import cache
 from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 import typer
-from typer.core import TyperCommand, TyperGroup
+from typer.core import TyperGroup
 from typer.main import get_command
+
+from node.command.help import Command, Row, print_help
 
 
 class LazyGroup(TyperGroup):
@@ -25,16 +26,15 @@ class LazyGroup(TyperGroup):
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Lists the commands without importing them."""
-        listing = copy(self)
-        listing.commands = {
-            name: TyperCommand(name, help=_help_of(entry), rich_help_panel=self.section_of(name))
-            for name, entry in self._entries.data.items()
-        }
-        TyperGroup.format_help(listing, ctx, formatter)
+        sections = dict[str, list[Row]]()
+        for name, entry in self._entries.data.items():
+            summary = _help_of(entry).partition("\n\n")[0]
+            sections.setdefault(self.section_of(name), []).append(Row(name, summary))
+        print_help(self, ctx, sections)
 
-    def section_of(self, name: str) -> str | None:
-        """Returns the command's heading in the help, or ``None`` for the default heading."""
-        return None
+    def section_of(self, name: str) -> str:
+        """Returns the command's heading in the help."""
+        return "Commands"
 
 
 def resume_collection() -> None:
@@ -65,13 +65,13 @@ def _load(name: str, entry: str) -> Any:
     implementation = getattr(import_module(f"{__package__}.{module}"), function)
     callback = callback_for(implementation, resume_collection)
     app = typer.Typer(add_completion=False, rich_markup_mode="rich")
-    app.command(name, help=_unwrapped(implementation.__doc__))(callback)
+    app.command(name, cls=Command, help=_unwrapped(implementation.__doc__))(callback)
     return get_command(app)
 
 
-def _help_of(entry: str | TyperGroup) -> str | None:
+def _help_of(entry: str | TyperGroup) -> str:
     if not isinstance(entry, str):
-        return entry.help
+        return entry.help or ""
     module, _, function = entry.partition(":")
     return _unwrapped(_docstrings(module)[function])
 

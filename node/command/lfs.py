@@ -24,7 +24,7 @@ _JSON = {"Content-Type": "application/vnd.git-lfs+json"}
 def unlock(
     url: NodeUrl,
     name: RepoName,
-    path: Annotated[str, typer.Argument(help="As git lfs locks shows it.")],
+    path: Annotated[str, typer.Argument(help="The locked file, as git lfs locks shows it.")],
     output: Output,
 ) -> None:
     """Remove any user's lock. Requires a token with the admin role on the repository."""
@@ -53,7 +53,8 @@ def prune(
     *,
     delete: Annotated[bool, typer.Option("--yes", help="Delete them.")] = False,
 ) -> None:
-    """List unreferenced files in the bucket that are older than a day. All nodes must be up."""
+    """List the large files in the bucket that no repository uses, and that are older than a day.
+    All nodes must be up."""
     files: list[UnneededFile] = []
     with output.waiting("comparing the bucket with all nodes …"):
         for prefix in range(256):

@@ -28,9 +28,15 @@ Json = Annotated[
 NodeName = Annotated[
     str, typer.Argument(help="Id (node-2) or number (2) of a node.", metavar="NODE")
 ]
-RepoName = Annotated[str, typer.Argument(help="owner/name", metavar="OWNER/REPO")]
+RepoName = Annotated[
+    str, typer.Argument(help="The repository, such as acme/web.", metavar="OWNER/REPO")
+]
 ById = Annotated[
-    bool, typer.Option("--id", help="The argument is an ID, as repo trash and messages show it.")
+    bool,
+    typer.Option(
+        "--id",
+        help="Treat the argument as a repository's ID, as shown by repo trash and in messages.",
+    ),
 ]
 Yes = Annotated[bool, typer.Option("--yes", "-y", help="Do not ask for confirmation.")]
 Apply = Annotated[

@@ -52,15 +52,17 @@ def _choices(
     revoke: Annotated[
         bool,
         typer.Option(
-            "--revoke", help="Also revoke the credentials, webhooks and locks that would be left."
+            "--revoke",
+            help="Also remove the credentials, webhooks and locks that would otherwise remain.",
         ),
     ] = False,
     hand_over: Annotated[
         str | None,
         typer.Option(
             help=(
-                "This account takes over webhooks, what has no admin or pusher left and, "
-                "without --revoke, credentials."
+                "Let this account take over the webhooks, and whatever would be left without an "
+                "admin or a pusher. Without --revoke, it takes over the remaining credentials "
+                "too."
             ),
             metavar="ACCOUNT",
         ),
@@ -74,7 +76,7 @@ AskToRemove = Annotated[Question, always_ask("remove")]
 
 
 def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: Confirm) -> None:
-    """Disable an account. First shows what stops, survives or becomes unusable."""
+    """Disable an account. First shows what will stop working and what will remain."""
     leaving = _Departure(url, owner_name(name), "user", "disable", choices, output)
     account = leaving.name
     pages = leaving.pages()
@@ -107,16 +109,16 @@ def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confir
 def remove_user(
     url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: AskToRemove
 ) -> None:
-    """Remove an account and its tokens permanently. First shows what is affected, and asks.
-    The name cannot be reused."""
+    """Remove an account and its tokens permanently. First shows what is affected, and asks for
+    confirmation. The name cannot be reused."""
     _remove(_Departure(url, owner_name(name), "user", "remove", choices, output), confirm)
 
 
 def remove_group(
     url: NodeUrl, name: GroupName, output: Output, choices: Chosen, confirm: AskToRemove
 ) -> None:
-    """Remove a group permanently. First shows what is affected, and asks.
-    The name cannot be reused."""
+    """Remove a group permanently. First shows what is affected, and asks for confirmation. The name
+    cannot be reused."""
     _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), confirm)
 
 

@@ -23,12 +23,12 @@ NAMED_MAX = 20
 Name = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
 OneGroup = Annotated[
     str | None,
-    typer.Argument(help="List all members of this group, one per line.", metavar="[GROUP]"),
+    typer.Argument(help="List all members of this group, one per line.", metavar="GROUP"),
 ]
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 Role = Annotated[
     Literal["read", "write", "admin", "none"],
-    typer.Argument(help="none removes the account from the group."),
+    typer.Argument(help="The member's role. none removes the account from the group."),
 ]
 
 

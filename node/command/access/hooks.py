@@ -30,14 +30,22 @@ Url = Annotated[
 ]
 Repos = Annotated[
     list[str],
-    typer.Option("--repos", help="acme/web, 'acme/*' or '*'. Requires the admin role. Repeatable."),
+    typer.Option(
+        "--repos",
+        metavar="PATTERN",
+        help=(
+            "The repositories to report on: acme/web, 'acme/*' or '*'. Requires the admin "
+            "role on them. Repeatable."
+        ),
+    ),
 ]
 Format = Annotated[
     Literal["gitquorum", "github", "slack"],
     typer.Option(
         "--format",
         help=(
-            "github: GitHub's push and ping events. slack: a line of text for an incoming webhook."
+            "The format of the events. github sends GitHub's push and ping events, and slack "
+            "sends a line of text for an incoming webhook."
         ),
     ),
 ]
@@ -52,7 +60,7 @@ Refs = Annotated[
 Covered = Annotated[
     str,
     typer.Option(
-        "--repo", help="List only the hooks that cover this repository.", metavar="OWNER/NAME"
+        "--repo", help="List only the hooks that cover this repository.", metavar="OWNER/REPO"
     ),
 ]
 

@@ -18,9 +18,14 @@ def job(
     name: RepoName,
     output: Output,
     job: Annotated[
-        str | None, typer.Argument(help="The job's name in the history. Without it, list all jobs.")
+        str | None,
+        typer.Argument(
+            help="The name under which the job appears in the history. Omit it to list all jobs."
+        ),
     ] = None,
-    issuer: Annotated[str | None, typer.Argument(help="Name of the issuer in node.toml.")] = None,
+    issuer: Annotated[
+        str | None, typer.Argument(help="Name of the OIDC issuer in node.toml.")
+    ] = None,
     subject: Annotated[
         str | None, typer.Argument(help="The job's OIDC subject (sub claim).")
     ] = None,

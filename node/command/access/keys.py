@@ -30,11 +30,16 @@ User = Annotated[
 ]
 Repo = Annotated[
     str | None,
-    typer.Option("--repo", help="A deploy key: for one repository only.", metavar="OWNER/REPO"),
+    typer.Option(
+        "--repo", help="A deploy key, which works for this repository only.", metavar="OWNER/REPO"
+    ),
 ]
 
 File = Annotated[
-    Path, typer.Argument(help="The public key, as ~/.ssh/id_ed25519.pub; - for standard input.")
+    Path,
+    typer.Argument(
+        help="The public key's file, such as ~/.ssh/id_ed25519.pub. Use - for standard input."
+    ),
 ]
 
 

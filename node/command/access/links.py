@@ -15,7 +15,7 @@ from node.command.output import Output
 from node.common.text.printable import printable
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
-Issuer = Annotated[str, typer.Argument(help="Name of the issuer in node.toml.")]
+Issuer = Annotated[str, typer.Argument(help="Name of the OIDC issuer in node.toml.")]
 
 
 def link(

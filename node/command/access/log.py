@@ -19,7 +19,7 @@ def show(
     url: NodeUrl,
     account: Annotated[
         str | None,
-        typer.Argument(help="Only changes made by or to this account.", metavar="[NAME]"),
+        typer.Argument(help="Only changes made by or to this account.", metavar="NAME"),
     ],
     output: Output,
 ) -> list[AccessChange]:

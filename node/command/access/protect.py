@@ -25,7 +25,7 @@ from node.common.text.access_records import ANY_REPORTER
 Target = Annotated[
     str,
     typer.Argument(
-        help="owner/name, or an owner for all of its repositories.", metavar="OWNER[/REPO]"
+        help="A repository, or an owner for all of its repositories.", metavar="OWNER[/REPO]"
     ),
 ]
 
@@ -40,8 +40,8 @@ def protect(
         str | None,
         typer.Argument(
             help=(
-                "main, 'release/*', '*-stable', 'refs/tags/v*', or HEAD: the default branch. "
-                "Without it, show the rules."
+                "The refs to protect, such as main, 'release/*', '*-stable' or 'refs/tags/v*'. "
+                "HEAD means the default branch. Omit it to show the rules."
             )
         ),
     ],
@@ -50,18 +50,22 @@ def protect(
     push: Annotated[
         list[str] | None,
         typer.Option(
-            help="Who may push there: read, write, admin, an account or a group. Repeatable.",
+            help=(
+                "Who may push to these refs: read, write, admin, an account or a group. Repeatable."
+            ),
             metavar="NAME",
         ),
     ] = None,
     force: Annotated[
         list[str] | None,
-        typer.Option(help="Who may also force-push or delete it. Default: admin.", metavar="NAME"),
+        typer.Option(
+            help="Who may also force-push or delete them. Default: admin.", metavar="NAME"
+        ),
     ] = None,
     status: Annotated[
         list[str] | None,
         typer.Option(
-            help="Accept only commits on which this status is success. Repeatable.",
+            help="Accept only commits on which this status has succeeded. Repeatable.",
             metavar="CONTEXT",
         ),
     ] = None,
@@ -69,7 +73,10 @@ def protect(
         bool | None,
         typer.Option(
             "--strict/--no-strict",
-            help="Beside statuses: the commit must contain the current one. Forbids deletion.",
+            help=(
+                "For a rule with statuses: also require that the new commit contains the current "
+                "one, and forbid deletion."
+            ),
         ),
     ] = None,
     bypass: Annotated[
@@ -78,26 +85,29 @@ def protect(
             help="Who is exempt from the statuses and --strict. Repeatable.", metavar="NAME"
         ),
     ] = None,
-    no_bypass: Annotated[bool, typer.Option("--no-bypass", help="Exempt nobody any more.")] = False,
+    no_bypass: Annotated[
+        bool, typer.Option("--no-bypass", help="Remove all exemptions from the rule.")
+    ] = False,
     reporter: Annotated[
         list[str] | None,
         typer.Option(
             help=(
-                "Whose statuses count: an account, a group, admin, or token:NAME for a token or CI "
-                "job of the repository. A new rule has write: every writer. Repeatable."
+                "Whose statuses count: an account, a group, admin, or token:NAME for a token or "
+                "CI job of the repository. The value write lets every writer's statuses count, "
+                "and is the default for a new rule. Repeatable."
             ),
             metavar="NAME",
         ),
     ] = None,
     no_status: Annotated[
-        bool, typer.Option("--no-status", help="Require no statuses any more.")
+        bool, typer.Option("--no-status", help="Remove all required statuses from the rule.")
     ] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
 ) -> None:
     """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that
     matches the branch.
 
-    A rule keeps the settings that no option names."""
+    When you change an existing rule, the settings that you omit stay as they are."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
     if bypass and no_bypass:

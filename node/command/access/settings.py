@@ -19,7 +19,8 @@ from node.command.repo import outposts
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
 Role = Annotated[
-    Literal["read", "write", "admin", "none"], typer.Argument(help="none revokes access.")
+    Literal["read", "write", "admin", "none"],
+    typer.Argument(help="The role to grant. none revokes access."),
 ]
 
 
@@ -68,16 +69,24 @@ def edit_command(
     output: Output,
     public: Annotated[
         bool | None,
-        typer.Option("--public/--private", help="Let anyone read, or only those with a role."),
+        typer.Option(
+            "--public/--private",
+            help="Anyone may read a public repository. A private one requires a role.",
+        ),
     ] = None,
     internal: Annotated[
         bool,
         typer.Option(
             "--internal",
-            help="Let every account read, but not guests or other repositories' tokens and keys.",
+            help=(
+                "Let every account read the repository. Guests and the tokens and keys of other "
+                "repositories cannot."
+            ),
         ),
     ] = False,
-    about: Annotated[str | None, typer.Option(help="Description, up to 350 characters.")] = None,
+    about: Annotated[
+        str | None, typer.Option(metavar="TEXT", help="Description, up to 350 characters.")
+    ] = None,
     default_branch: Annotated[
         str | None, typer.Option(help="The branch that a clone checks out.", metavar="BRANCH")
     ] = None,
@@ -99,12 +108,20 @@ def edit_command(
         str | None,
         typer.Option(
             metavar="REGION",
-            help="Let that region accept pushes, or change its outpost's settings.",
+            help=(
+                "Add an outpost, which accepts pushes in that region, or change the outpost's "
+                "settings."
+            ),
         ),
     ] = None,
     writes: Annotated[
         Literal["cut-off", "always"] | None,
-        typer.Option(help="When the outpost accepts pushes. A new outpost starts with cut-off."),
+        typer.Option(
+            help=(
+                "Whether the outpost accepts pushes always, or only while it is cut off from "
+                "home. A new outpost starts with cut-off."
+            )
+        ),
     ] = None,
     policy: Annotated[
         Literal["keep-both", "last-writer-wins", "manual"] | None,

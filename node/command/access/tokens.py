@@ -56,7 +56,8 @@ Days = Annotated[
         min=0,
         max=36_500,
         help=(
-            "Days until it expires; 0: never. Default: 365 for an account, never for a repository."
+            "Days until it expires. 0 means never. Default: 365 for an account, never for a "
+            "repository."
         ),
     ),
 ]
@@ -132,7 +133,9 @@ def create(
     ] = False,
     may: Annotated[
         Literal["read", "write", "all"],
-        typer.Option(help="Scope of the token. all includes settings and other tokens."),
+        typer.Option(
+            help="What the token may do. With all, it can also manage settings and other tokens."
+        ),
     ] = "write",
     days: Days = None,
     minutes: Minutes = None,
@@ -243,17 +246,20 @@ def revoke_command(
     output: Output,
     confirm: Confirm,
     ask: Annotated[Question, always_ask("revoke")],
-    name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="[NAME]")] = None,
+    name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="NAME")] = None,
     user: User = None,
     repo: Repo = None,
     all_: Annotated[
-        bool, typer.Option("--all", help="All tokens of that account or repository.")
+        bool, typer.Option("--all", help="Revoke all tokens of that account or repository.")
     ] = False,
     everybody: Annotated[
         bool,
         typer.Option(
             "--everybody",
-            help="With --all: revoke the tokens of every account and repository. Asks first.",
+            help=(
+                "With --all: revoke the tokens of every account and repository. Asks for "
+                "confirmation."
+            ),
         ),
     ] = False,
     node: At = None,

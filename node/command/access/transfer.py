@@ -56,13 +56,14 @@ def export(url: NodeUrl) -> None:
 def import_(
     url: NodeUrl,
     file: Annotated[
-        Path, typer.Argument(help="As printed by: gitquorum access export", metavar="FILE")
+        Path,
+        typer.Argument(help="A file with the output of gitquorum access export.", metavar="FILE"),
     ],
     output: Output,
     *,
     yes: Apply = False,
 ) -> dict[str, Any]:
-    """Replace all access records with the records in a file, and remove all others.
+    """Replace the access records with those in a file. Records that the file lacks are removed.
     Without --yes, this is a dry run."""
     wanted = _read(file)
     _check_admin(url)

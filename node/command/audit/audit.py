@@ -106,7 +106,9 @@ def audit(
     ] = None,
     node: Annotated[
         str | None,
-        typer.Option(help="Node whose disk is read (id or number). Default: the first here."),
+        typer.Option(
+            help="Node whose disk is read (id or number). Default: the first node on this machine."
+        ),
     ] = None,
     members: Annotated[
         list[str] | None,

@@ -23,7 +23,11 @@ def make(
     path: BackupFolder,
     keep: Annotated[
         int | None,
-        typer.Option(min=1, metavar="N", help="Then remove old backups, as backup prune does."),
+        typer.Option(
+            min=1,
+            metavar="N",
+            help="Afterwards, keep only the last N backups, as backup prune does.",
+        ),
     ],
     output: Output,
     home: Home,

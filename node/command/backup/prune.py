@@ -16,13 +16,16 @@ from node.command.output import Output
 @dataclass(frozen=True, slots=True)
 class Periods:
     keep_hourly: Annotated[
-        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N hours.")
+        int | None,
+        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N hours."),
     ] = None
     keep_daily: Annotated[
-        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N days.")
+        int | None,
+        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N days."),
     ] = None
     keep_monthly: Annotated[
-        int | None, typer.Option(min=0, metavar="N", help="Keep one backup of each of N months.")
+        int | None,
+        typer.Option(min=0, metavar="N", help="Keep one backup for each of the last N months."),
     ] = None
 
     def with_last(self, last: int | None) -> Keep | None:
@@ -48,12 +51,12 @@ def prune(
         typer.Option(
             min=1,
             metavar="NUMBER",
-            help="Remove this backup, even if it has the only copy of something. Repeatable.",
+            help="Remove this backup, even if it has the only copy of some data. Repeatable.",
         ),
     ] = None,
 ) -> dict[str, Any]:
-    """Remove old backups, except those with the only copy of something.
-    Needs no cluster and no free space."""
+    """Remove old backups, except those that have the only copy of some data. Needs no cluster and
+    no free space."""
     wanted = periods.with_last(keep)
     if wanted is None:
         raise CommandError(

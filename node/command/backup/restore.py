@@ -17,15 +17,19 @@ def restore(
     output: Output,
     *,
     number: Annotated[
-        int | None, typer.Option(min=1, metavar="N", help="Which backup. Default: the last.")
+        int | None,
+        typer.Option(
+            min=1, metavar="N", help="Use the backup with this number. Default: the last."
+        ),
     ] = None,
     at: Annotated[
-        str | None, typer.Option(metavar="TIME", help=f"The last backup by this time, {HELP}.")
+        str | None,
+        typer.Option(metavar="TIME", help=f"Use the last backup that began by this time, {HELP}."),
     ] = None,
     only: Annotated[
         list[str] | None,
         typer.Option(
-            metavar="OWNER/REPO", help="Only this repository, and no accounts. Repeatable."
+            metavar="OWNER/REPO", help="Restore only this repository, and no accounts. Repeatable."
         ),
     ] = None,
     as_: Annotated[
@@ -39,8 +43,8 @@ def restore(
         typer.Option(
             "--trust-names",
             help=(
-                "On another cluster: let its accounts and groups own the repositories "
-                "under their names."
+                "When restoring to another cluster: let its existing accounts and groups own the "
+                "saved repositories whose owner has the same name."
             ),
         ),
     ] = False,
@@ -49,13 +53,13 @@ def restore(
         typer.Option(
             "--accounts",
             help=(
-                "After a rollback: overwrite accounts and rights with the saved ones, "
-                "and do no more."
+                "After a rollback: overwrite accounts and rights with the saved ones. No "
+                "repository is restored."
             ),
         ),
     ] = False,
 ) -> dict[str, Any]:
-    """Restore missing repositories from a backup, and on a new cluster the accounts.
+    """Restore missing repositories from a backup. On a new cluster, also restore the accounts.
     Never overwrites a repository."""
     with restoring(
         url,

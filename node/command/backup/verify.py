@@ -10,8 +10,8 @@ from node.command.output import Output
 
 
 def verify(path: BackupFolder, output: Output) -> None:
-    """Check every byte and signature of all backups, and the saved keys. Needs no cluster.
-    Exit code 1 if anything is damaged."""
+    """Check every byte and signature of all backups, and the saved keys. Needs no cluster. Exits
+    with 1 if anything is damaged."""
     check = verify_backups(path, output)
     backups = [asdict(each) for each in check.backups]
     damaged = [

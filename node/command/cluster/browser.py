@@ -25,7 +25,10 @@ def open_page(
     url: NodeUrl,
     output: Output,
     repository: Annotated[
-        str, typer.Argument(help="OWNER/REPO. Default: the repository list.")
+        str,
+        typer.Argument(
+            metavar="OWNER/REPO", help="The repository to open. Default: the list of repositories."
+        ),
     ] = "",
 ) -> None:
     """Open the web UI in a browser, signed in as operator for an hour."""

@@ -41,7 +41,13 @@ REGION = "Its site, such as eu. Outside the home region, nodes keep read replica
 WEIGHT = "Its share of the repositories, relative to other nodes."
 NewRegion = Annotated[
     bool,
-    typer.Option("--new-region", help="Confirm an unknown region, in a cluster that has several."),
+    typer.Option(
+        "--new-region",
+        help=(
+            "Confirm that --region names a new region. This is needed if the cluster already "
+            "has several."
+        ),
+    ),
 ]
 Watch = Annotated[
     bool, typer.Option("--watch", help="Show progress until the repositories have moved.")
@@ -120,7 +126,9 @@ def drain(
     url: OtherNodeUrl,
     name: NodeName,
     output: Output,
-    stop: Annotated[bool, typer.Option("--stop", help="Make the node active again.")] = False,
+    stop: Annotated[
+        bool, typer.Option("--stop", help="Stop draining, and make the node active again.")
+    ] = False,
     watching: Watch = False,
 ) -> None:
     """Move all repositories off a node, even if it is down.
@@ -148,7 +156,7 @@ def update_node(
     weight: Annotated[float | None, typer.Option(help=WEIGHT)] = None,
     key: Annotated[
         str | None,
-        typer.Option(help="The public key that it now runs with. Retires its other keys."),
+        typer.Option(help="The public key that the node now uses. Its other keys are retired."),
     ] = None,
     node: At = None,
 ) -> None:
@@ -197,7 +205,8 @@ def set_replicas(
     number: Annotated[
         str,
         typer.Argument(
-            metavar="N|all", help="Three replicas survive one failure, and five survive two."
+            metavar="N|all",
+            help="The number of replicas. Three survive one failure, and five survive two.",
         ),
     ],
     output: Output,
@@ -234,7 +243,12 @@ def set_replicas(
 def set_read_replicas(
     url: NodeUrl,
     number: Annotated[
-        int, typer.Argument(metavar="N", min=0, help="With 0, all reads go to the home region.")
+        int,
+        typer.Argument(
+            metavar="N",
+            min=0,
+            help="The number of copies. With 0, all reads go to the home region.",
+        ),
     ],
     output: Output,
 ) -> None:
@@ -246,7 +260,10 @@ def set_read_replicas(
 def set_home(
     url: NodeUrl,
     region: Annotated[
-        str, typer.Argument(help="The new home region. With only one region, its new name.")
+        str,
+        typer.Argument(
+            help="The new home region. If the cluster has only one region, this renames it."
+        ),
     ],
     output: Output,
     confirm: Confirm,

@@ -24,7 +24,7 @@ def replace_nodes(
     home: Home,
     names: Annotated[
         list[str],
-        typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE…"),
+        typer.Argument(help="Ids (node-2) or numbers (2) of the lost nodes.", metavar="NODE"),
     ],
     output: Output,
     confirm: Confirm,
@@ -33,14 +33,17 @@ def replace_nodes(
         bool,
         typer.Option(
             "--accept-loss",
-            help="On machines without a majority: give up the pushes that only lost nodes had.",
+            help=(
+                "If a cluster of machines has lost its majority, give up the pushes that only the "
+                "lost nodes had."
+            ),
         ),
     ] = False,
 ) -> None:
-    """Replace lost nodes, under their names and addresses. Prints the command for each new machine.
+    """Replace lost nodes with new ones that have the same names and addresses. Prints the command
+    for each new machine.
 
-    In a local cluster, it starts the new nodes itself.
-    """
+    In a local cluster, it starts the new nodes itself."""
     cluster = home.load()
     if home.exists:
         replace_local(home, names, output, confirm)

@@ -30,20 +30,26 @@ def show(
         str,
         typer.Argument(
             help=(
-                "Transaction id, as printed by a push. Or, in quotes, "
-                "the URL returned with an unknown outcome."
+                "The transaction's ID, as a push prints it. You can also give, in quotes, the URL "
+                "that came with an unknown outcome."
             )
         ),
     ],
     output: Output,
     repo: Annotated[
         str | None,
-        typer.Option(metavar="OWNER/REPO", help="The repository in that URL; with --base."),
+        typer.Option(
+            metavar="OWNER/REPO", help="With --base: the repository that is named in that URL."
+        ),
     ] = None,
     base: Annotated[
         int | None,
         typer.Option(
-            min=0, help="The base in that URL: finds the outcome even after its record has expired."
+            min=0,
+            help=(
+                "The value of base in that URL. With it, the outcome is found even after the "
+                "transaction's record has expired."
+            ),
         ),
     ] = None,
 ) -> TransactionState:

@@ -26,16 +26,16 @@ from node.command.output import Output
 class InitOptions:
     nodes: Annotated[int, typer.Option(help="Number of nodes.")] = 3
     base_port: Annotated[
-        int, typer.Option(help="Port of node-1. The other nodes use the next ports.")
+        int,
+        typer.Option(metavar="PORT", help="Port of node-1. The other nodes use the next ports."),
     ] = 3001
     cluster: Annotated[
-        str, typer.Option(help="Name of the cluster. It is part of every signature.")
+        str,
+        typer.Option(metavar="NAME", help="Name of the cluster. It is part of every signature."),
     ] = "gitquorum"
     force: Annotated[
         bool,
-        typer.Option(
-            "--force", help="Replace an existing cluster and [bold]delete its repositories[/]."
-        ),
+        typer.Option("--force", help="Replace an existing cluster and delete its repositories."),
     ] = False
     compose: Annotated[
         bool,
@@ -52,14 +52,14 @@ class InitOptions:
         ),
     ] = False
     management_port: Annotated[
-        int, typer.Option(help="With --compose: port of RabbitMQ's management UI.")
+        int, typer.Option(metavar="PORT", help="With --compose: port of RabbitMQ's management UI.")
     ] = 15672
     url: Annotated[
         list[str] | None,
         typer.Option(
             help=(
-                "For a cluster on several machines: the https:// URL of one. Repeat it for each. "
-                "Makes a folder for each."
+                "For a cluster on several machines: a machine's https:// URL. Give it once for "
+                "each machine. The command makes a folder for each."
             )
         ),
     ] = None
@@ -67,7 +67,10 @@ class InitOptions:
         str | None,
         typer.Option(
             metavar="NAMESPACE/RELEASE",
-            help="Write keys and values for the Helm chart. --url is then for clients.",
+            help=(
+                "Write keys and values for the Helm chart. --url is then the address that clients "
+                "use."
+            ),
         ),
     ] = None
     removed: Annotated[
@@ -82,8 +85,8 @@ class InitOptions:
         typer.Option(
             "--observability",
             help=(
-                "Configure Prometheus, Alertmanager and Grafana: with --compose, "
-                "or for an existing cluster."
+                "Configure Prometheus, Alertmanager and Grafana. Use it with --compose, or for an "
+                "existing cluster."
             ),
         ),
     ] = False

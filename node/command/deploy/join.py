@@ -50,11 +50,13 @@ TIMEOUT_S = 30.0
 
 def join(
     invitation: Annotated[
-        str, typer.Argument(help="What node add printed, or - to read it from stdin.")
+        str,
+        typer.Argument(help="The invitation that node add printed, or - to read it from stdin."),
     ],
     output: Output,
     folder: Annotated[
-        Path, typer.Option(help="Where to keep the node's key, settings and data.")
+        Path,
+        typer.Option(metavar="FOLDER", help="Where to keep the node's key, settings and data."),
     ] = Path(NODE_FOLDER),
     serve: Annotated[
         bool, typer.Option("--serve", help="Then run the node in the foreground.")

@@ -10,7 +10,9 @@ from node.crypto.keys import write_private
 
 
 def node_key(
-    file: Annotated[Path, typer.Argument(help="Where to write it. It must not exist yet.")],
+    file: Annotated[
+        Path, typer.Argument(help="The file for the private key. It must not exist yet.")
+    ],
     output: Output,
 ) -> None:
     """Generate a private key for a node, and print its public key."""

@@ -100,16 +100,27 @@ def command(
     confirm: Annotated[Question, always_ask("drill")],
     rounds: Annotated[
         int | None,
-        typer.Option(help="Rounds per fault, each on the next node. Default: one per node."),
+        typer.Option(
+            help=(
+                "How often to inject each fault. Each round hits the next node. Default: once for "
+                "each node."
+            )
+        ),
     ] = None,
     only: Annotated[
         str | None, typer.Option(help="Faults to inject: kill,pause,partition.", metavar="FAULTS")
     ] = None,
-    hold: Annotated[float, typer.Option(help="Duration of a fault in seconds.")] = 5.0,
+    hold: Annotated[
+        float, typer.Option(metavar="SECONDS", help="How long each fault lasts.")
+    ] = 5.0,
     url: Annotated[
         list[str] | None,
         typer.Option(
-            help="URL of a node of a remote cluster, once per node. Partitions only.", metavar="URL"
+            help=(
+                "URL of a node of a remote cluster. Give it once for each node. Only partitions "
+                "can be injected there."
+            ),
+            metavar="URL",
         ),
     ] = None,
     token: Annotated[
@@ -121,14 +132,20 @@ def command(
     ] = "",
     deadline: Annotated[
         float,
-        typer.Option(help="prepare_timeout_s of the cluster. Time limits are multiples of it."),
+        typer.Option(
+            metavar="SECONDS",
+            help="The cluster's prepare_timeout_s. The drill's time limits are multiples of it.",
+        ),
     ] = 2.0,
     recovery: Annotated[
-        float, typer.Option(help="Seconds within which a node must be current again.")
+        float,
+        typer.Option(
+            metavar="SECONDS", help="How soon after a fault a node must be current again."
+        ),
     ] = 30.0,
 ) -> None:
-    """Kill, pause and partition one node at a time while pushes continue. Each fault is undone.
-    For staging."""
+    """Kill, pause and partition one node at a time while pushes continue. Each fault is undone. Use
+    it on a staging cluster."""
     plan = Plan.of(rounds, only, hold, DrillLimits(deadline_s=deadline, current_s=recovery))
     result, code = drill(home, targets_of(home, url or (), token), plan, output, confirm)
     output.result(result, None if output.as_json else human(result))

@@ -19,24 +19,31 @@ def recover(
     context: typer.Context,
     output: Output,
     name: Annotated[
-        str | None, typer.Argument(help="The repository.", metavar="OWNER/NAME")
+        str | None, typer.Argument(help="The repository.", metavar="OWNER/REPO")
     ] = None,
     by_id: ById = False,
     source: Annotated[
         str | None,
         typer.Option(
             "--from",
-            help="The node whose copy continues; with --all, its region. Default: the newest copy.",
+            help=(
+                "Continue from this node's copy. With --all, continue from the copies in its "
+                "region. Default: the newest copy."
+            ),
             metavar="NODE",
         ),
     ] = None,
     everything: Annotated[
-        bool, typer.Option("--all", help="Every stored repository that has lost its majority.")
+        bool,
+        typer.Option("--all", help="Recover every stored repository that has lost its majority."),
     ] = False,
     into: Annotated[
         str | None,
         typer.Option(
-            help="With --all, if the home region is lost: the folder or bucket for the backup.",
+            help=(
+                "With --all, if the home region is lost: save the surviving copies as a backup in "
+                "this folder or bucket."
+            ),
             metavar="FOLDER",
         ),
     ] = None,
@@ -51,9 +58,8 @@ def recover(
 ) -> None:
     """Continue a repository from one copy, after most of its nodes are lost for good.
 
-    --id and --all also recover outposts and trashed or erased repositories. Until then, these block
-    the removal of lost nodes.
-    """
+    Use --id or --all for outposts, and for repositories that are in the trash or erased. A lost
+    node cannot be removed until these are recovered too."""
     if everything == (name is not None) or (into and not everything) or (by_id and everything):
         raise CommandError("specify either one repository or --all; --into needs --all", Exit.USAGE)
     if store.arguments and not into:

@@ -32,7 +32,7 @@ def rejoin(
         typer.Option(
             "--from",
             metavar="NODE,…|none",
-            help="Nodes whose records replace what was lost. none: start empty.",
+            help="Nodes whose records replace what was lost. With none, the node starts empty.",
         ),
     ],
     output: Output,

@@ -57,8 +57,8 @@ def rescue(
     ] = None,
     yes: Apply = False,
 ) -> None:
-    """Copy pushes that only this machine's .rescued folders have into new private repositories.
-    It deletes nothing."""
+    """Copy pushes from this machine's .rescued folders into new private repositories, if the
+    cluster lacks them. Deletes nothing."""
     folders = [
         each
         for node in home.load().nodes

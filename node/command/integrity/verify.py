@@ -70,7 +70,8 @@ class Compared(TypedDict):
 def verify(
     home: WholeCluster,
     name: Annotated[
-        str | None, typer.Argument(help="owner/name. Default: everything.", metavar="[OWNER/REPO]")
+        str | None,
+        typer.Argument(help="The repository to check. Default: everything.", metavar="OWNER/REPO"),
     ],
     output: Output,
     *,

@@ -31,7 +31,7 @@ STOP_TIMEOUT_S = 5.0
 
 Region = Annotated[
     str | None,
-    typer.Argument(help="Only the links of this region. Default: all.", metavar="[REGION]"),
+    typer.Argument(help="Only the links of this region. Default: all.", metavar="REGION"),
 ]
 Source = Annotated[
     str | None, typer.Option("--from", metavar="REGION", help="Only what this region sends.")

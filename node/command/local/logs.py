@@ -43,7 +43,7 @@ def show(
     ] = "",
     names: Annotated[
         list[str] | None,
-        typer.Option("--node", help="Only this node: node-2, or 2. May be repeated."),
+        typer.Option("--node", help="Only this node, such as node-2 or 2. Repeatable."),
     ] = None,
     lines: Annotated[
         int | None,

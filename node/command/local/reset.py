@@ -26,7 +26,7 @@ from node.storage.reset import FORMER, request_reset
 def reset(
     home: Home,
     names: Annotated[
-        list[str], typer.Argument(metavar="NODE...", help="Nodes whose files are on this machine.")
+        list[str], typer.Argument(metavar="NODE", help="Nodes whose files are on this machine.")
     ],
     output: Output,
     *,
@@ -34,7 +34,10 @@ def reset(
         str, typer.Option(metavar="ID", help="Rejoin only the cluster with this ID.")
     ] = "",
     found: Annotated[
-        bool, typer.Option("--found", help="Found a new, empty cluster. Reset all nodes this way.")
+        bool,
+        typer.Option(
+            "--found", help="Found a new, empty cluster. All nodes must be reset with this option."
+        ),
     ] = False,
     yes: Annotated[
         bool, typer.Option("--yes", help="Apply the changes instead of only showing them.")

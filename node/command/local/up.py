@@ -69,10 +69,11 @@ class UpOptions:
 
     nodes: Annotated[
         int | None,
-        typer.Option(help="Number of nodes. An existing cluster grows to it. Default: 3."),
+        typer.Option(help="Number of nodes. An existing cluster grows to this size. Default: 3."),
     ] = None
     base_port: Annotated[
-        int | None, typer.Option(help="Port of node-1 of a new cluster. Default: 3001.")
+        int | None,
+        typer.Option(metavar="PORT", help="Port of node-1 of a new cluster. Default: 3001."),
     ] = None
     broker: Annotated[
         str | None,
@@ -80,9 +81,9 @@ class UpOptions:
             envvar="GITQUORUM_BROKER",
             metavar="URL|auto|local|docker|direct",
             help=(
-                "local: a private rabbitmq-server. docker: a container. direct: no broker. auto: "
-                "the first of these that works. Or your own broker: "
-                "amqp://user:password@host:port/vhost."
+                "The message broker. local starts a private rabbitmq-server, docker starts one in "
+                "a container, and direct uses none. auto takes the first of these that works. For "
+                "your own broker, give amqp://user:password@host:port/vhost."
             ),
         ),
     ] = None
@@ -101,8 +102,8 @@ class UpOptions:
         typer.Option(
             metavar="NAME[:NODES],…",
             help=(
-                "Regions of a new cluster, such as us,eu or us:3,eu:1. The first is home. Default: "
-                "3 nodes there, and 2 in each other region."
+                "Regions of a new cluster, such as us,eu or us:3,eu:1. The first is the home "
+                "region. By default, it has 3 nodes and each other region has 2."
             ),
         ),
     ] = None
@@ -117,7 +118,8 @@ class UpOptions:
         typer.Option(
             metavar="RATE",
             help=(
-                "Limit between the regions, in each direction, such as 100Mbit. Default: unlimited."
+                "Bandwidth between the regions, in each direction, such as 100Mbit. Default: "
+                "unlimited."
             ),
         ),
     ] = None

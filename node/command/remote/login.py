@@ -41,11 +41,12 @@ def _preferred_folder(context: typer.Context) -> Path | None:
 def login(
     given: Annotated[
         list[str],
-        typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL..."),
+        typer.Argument(help="URL of a node. Name several nodes for failover.", metavar="URL"),
     ],
     ca_file: Annotated[
         Path | None,
         typer.Option(
+            metavar="FILE",
             help="Certificate of a private CA to trust for this cluster.",
             exists=True,
             dir_okay=False,
@@ -164,7 +165,8 @@ def whoami(url: NodeUrl, output: Output) -> None:
 
 def logout(
     url: Annotated[
-        str | None, typer.Argument(help="Default: the most recent login.", metavar="[URL]")
+        str | None,
+        typer.Argument(help="URL of the cluster. Default: the most recent login.", metavar="URL"),
     ],
     output: Output,
 ) -> None:

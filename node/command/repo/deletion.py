@@ -34,8 +34,10 @@ def delete(
     ] = False,
     dry_run: DryRun = False,
 ) -> Deleted | None:
-    """Delete a repository, into the trash if the cluster has one, where its wiki follows.
-    Asks for confirmation."""
+    """Delete a repository. Asks for confirmation.
+
+    If the cluster has a trash, the repository moves there. So does its wiki, if you are the wiki's
+    admin."""
     repository = repository_name(name)
     path = path_of(repository)
     found = get(url, path).require(name, Repository)

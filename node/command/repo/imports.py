@@ -29,7 +29,8 @@ def import_(
     name: Annotated[
         str | None,
         typer.Argument(
-            help="owner/name. With --all, only an owner, which is optional.", metavar="OWNER/REPO"
+            help="Name of the new repository. With --all, give only its owner, or omit it.",
+            metavar="OWNER/REPO",
         ),
     ],
     output: Output,
@@ -60,7 +61,8 @@ def import_(
     update: Annotated[
         bool,
         typer.Option(
-            "--update", help="Bring an imported repository up to date. What was changed here stays."
+            "--update",
+            help="Bring an imported repository up to date. Changes made in this cluster are kept.",
         ),
     ] = False,
     prune: Annotated[
@@ -97,10 +99,9 @@ def import_(
     """Copy a repository from another Git server: branches, tags, notes, default branch and large
     files.
 
-    Only --all also copies releases, topics and wikis.
-    It needs space for the whole repository in TMPDIR, or with --update in
-    ~/.cache/gitquorum/imports. If the command is interrupted, run it again.
-    """
+    Releases, topics and wikis are copied only with --all. The command needs space for the whole
+    repository in TMPDIR. With --update, it uses ~/.cache/gitquorum/imports instead. If the command
+    is interrupted, run it again."""
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
     if dry_run and not prune:

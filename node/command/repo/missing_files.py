@@ -26,7 +26,10 @@ def missing(
     url: NodeUrl,
     output: Output,
     name: Annotated[
-        str | None, typer.Argument(help="Default: all that you may read.", metavar="[OWNER/NAME]")
+        str | None,
+        typer.Argument(
+            help="The repository to check. Default: all that you may read.", metavar="OWNER/REPO"
+        ),
     ] = None,
     *,
     accept: Annotated[

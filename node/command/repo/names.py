@@ -45,7 +45,8 @@ def rename(
     new: Annotated[
         str,
         typer.Argument(
-            help="The new name. Another owner makes it a transfer.", metavar="OWNER/NEW"
+            help="The new name. If it has another owner, the repository is transferred.",
+            metavar="OWNER/NEW",
         ),
     ],
     output: Output,
@@ -98,7 +99,12 @@ def trash(
     days: Annotated[
         int | None,
         typer.Option(
-            min=0, max=3650, help="Set how long later deletions are kept. 0 turns the trash off."
+            min=0,
+            max=3650,
+            help=(
+                "Set how many days the trash keeps repositories that are deleted from now on. 0 "
+                "turns the trash off."
+            ),
         ),
     ] = None,
 ) -> None:

@@ -126,8 +126,8 @@ def table_of(outposts: Sequence[OutpostInfo]) -> Table:
 
 
 def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
-    """List the ref values overridden in conflicts between home and an outpost, and show the
-    commands to merge them."""
+    """List the conflicts between a repository and its outposts, and show the commands that merge
+    the losing side."""
     path = f"{path_of(repository_name(name))}/conflicts"
     failed = f"the conflicts of {name} cannot be listed"
     found = [

@@ -44,13 +44,14 @@ def create(
     home: Annotated[
         str | None,
         typer.Option(
-            metavar="REGION", help="The region whose nodes vote on it. Default: the cluster's."
+            metavar="REGION",
+            help="The region whose nodes vote on it. Default: the cluster's home region.",
         ),
     ] = None,
     object_format: Annotated[
         ObjectFormat | None,
         typer.Option(
-            help="The hash function that names its objects. Default: that of the first push."
+            help="The hash function that names its objects. By default, the first push decides."
         ),
     ] = None,
     *,
@@ -89,9 +90,8 @@ def fork(
     """Copy a repository within the cluster, with its large files. The copy uses no extra disk
     space.
 
-    It is private, and has no grants, tokens, keys, locks or hooks. If the command is interrupted,
-    run it again.
-    """
+    The copy is private, and has no grants, tokens, keys, locks or hooks. If the command is
+    interrupted, run it again."""
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(
         url,

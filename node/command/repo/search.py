@@ -22,10 +22,11 @@ def search(
     name: RepoName,
     text: Annotated[str, typer.Argument(help="The text to find.")],
     output: Output,
-    rev: Annotated[str, typer.Option(help="A branch, tag or commit.")] = "HEAD",
+    rev: Annotated[str, typer.Option(help="The branch, tag or commit to search.")] = "HEAD",
     path: Annotated[str, typer.Option(help="Search only this file or directory.")] = "",
     regex: Annotated[
-        bool, typer.Option("--regex", "-E", help="TEXT is a POSIX extended regular expression.")
+        bool,
+        typer.Option("--regex", "-E", help="Treat TEXT as a POSIX extended regular expression."),
     ] = False,
     ignore_case: Annotated[
         bool, typer.Option("--ignore-case", "-i", help="Match upper and lower case alike.")

@@ -65,9 +65,9 @@ def sweep(
         typer.Option(
             "--delete-orphans/--keep-orphans",
             help=(
-                "Whether to delete the large files to which the repository has no pointer, "
-                "such as those of a refused push. Other repositories may use them through lfs.url. "
-                "Default: only with --now."
+                "Whether to delete the large files to which the repository has no pointer, such "
+                "as those of a refused push. Other repositories may use them through lfs.url. By "
+                "default, they are deleted only with --now."
             ),
         ),
     ] = None,
@@ -77,7 +77,11 @@ def sweep(
         typer.Option(
             "--wait",
             min=0,
-            help="Seconds to wait for completion. It then continues in the background.",
+            metavar="SECONDS",
+            help=(
+                "How long to wait for the sweep to finish. After that, it continues in the "
+                "background."
+            ),
         ),
     ] = 3600,
 ) -> None:

@@ -91,10 +91,9 @@ def rotate_ca(step: Annotated[Step, From(Step)]) -> None:
 
 def rotate_hook(step: Annotated[Step, From(Step)]) -> None:
     """Generate a new webhook key, and print each hook's new secret. Events are signed with both
-    keys until --finish.
+    keys until you run it with --finish.
 
-    Run it on a node's machine. It is safe to run again.
-    """
+    Run it on a node's machine. It is safe to run again."""
     step.run(
         "hook",
         "Delete the old webhook key? Receivers that lack their new secret will refuse events.",

@@ -49,8 +49,8 @@ def set_public_url(
     force: Force = False,
     dry_run: DryRun = False,
 ) -> None:
-    """Give the cluster one name for clients. Run it as root, on one machine after another.
-    It restarts the node."""
+    """Set the URL that clients use for the whole cluster. Run it as root, on one machine after
+    another. It restarts the node."""
     url = checked_url(url)
     parts = urlsplit(url)
     if parts.scheme != "https":

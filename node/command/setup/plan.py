@@ -47,13 +47,19 @@ class SetupOptions:
     ] = None
     admin: Annotated[
         str | None,
-        typer.Option(metavar="NAME", help="With --url: the first account, a cluster admin."),
+        typer.Option(
+            metavar="NAME",
+            help="With --url: the name of the first account, which is a cluster admin.",
+        ),
     ] = None
     join: Annotated[
         str | None,
         typer.Option(
             metavar="INVITATION",
-            help="On the other machines: what node add printed, or - for stdin.",
+            help=(
+                "On the other machines: the invitation that node add printed, or - to read it "
+                "from stdin."
+            ),
         ),
     ] = None
     broker: Annotated[
@@ -69,6 +75,7 @@ class SetupOptions:
     broker_ca: Annotated[
         Path | None,
         typer.Option(
+            metavar="FILE",
             help="The broker's private CA, or its self-signed certificate.",
             exists=True,
             dir_okay=False,
@@ -78,10 +85,14 @@ class SetupOptions:
         bool, typer.Option("--ssh", help=f"With --url: enable git over SSH, on port {SSH_PORT}.")
     ] = False
     ssh_port: Annotated[
-        int | None, typer.Option(min=1, max=65_535, help="Like --ssh, on another port.")
+        int | None,
+        typer.Option(min=1, max=65_535, metavar="PORT", help="Enable git over SSH, on this port."),
     ] = None
     cluster: Annotated[
-        str | None, typer.Option(help="With --url: the name of the cluster. Default: gitquorum.")
+        str | None,
+        typer.Option(
+            metavar="NAME", help="With --url: the name of the cluster. Default: gitquorum."
+        ),
     ] = None
     restore: Annotated[
         str | None,
@@ -94,11 +105,19 @@ class SetupOptions:
         ),
     ] = None
     number: Annotated[
-        int | None, typer.Option(min=1, metavar="N", help="With --restore: an earlier backup.")
+        int | None,
+        typer.Option(
+            min=1,
+            metavar="N",
+            help="With --restore: use the backup with this number instead of the last.",
+        ),
     ] = None
     at: Annotated[
         str | None,
-        typer.Option(metavar="TIME", help=f"With --restore: the last backup by this time, {HELP}."),
+        typer.Option(
+            metavar="TIME",
+            help=f"With --restore: use the last backup that began by this time, {HELP}.",
+        ),
     ] = None
     store: Annotated[StoreOptions, From(StoreOptions)] = field(default_factory=StoreOptions)
 

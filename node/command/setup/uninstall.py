@@ -33,8 +33,8 @@ def uninstall(
     ] = False,
     yes: Apply = False,
 ) -> None:
-    """Remove the service and the program from this machine.
-    The data stays, and make install and setup bring the node back."""
+    """Remove the service and the program from this machine. The data stays. To bring the node back,
+    run make install and then setup."""
     service.check_root()
     home = MachineNode()
     program = system_path(PROGRAM).parents[1]
