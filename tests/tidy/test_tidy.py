@@ -24,7 +24,9 @@ def run(*command: str) -> None:
         )
 
 
-@pytest.mark.parametrize("part", ["settings", "metrics", "levels", "asyncapi", "architecture"])
+@pytest.mark.parametrize(
+    "part", ["settings", "metrics", "levels", "asyncapi", "architecture", "commands"]
+)
 def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
     run(sys.executable, f"docs/generate_{part}.py", "--check")
 
