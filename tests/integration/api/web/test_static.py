@@ -35,15 +35,17 @@ def test_contrast_is_computed_as_in_wcag() -> None:
 
 
 @pytest.mark.parametrize("scheme", [0, 1], ids=["light", "dark"])
-def test_contrast_ratio_is_at_least_5_for_text_and_3_for_form_fields(scheme: int) -> None:
+def test_text_placeholders_and_form_fields_have_enough_contrast(scheme: int) -> None:
     colours = dict(
         re.findall(r"--(\w+): #(\w{6});", re.findall(r":root \{(.*?)\}", STYLE, re.DOTALL)[scheme])
     )
-    assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field"}
+    assert set(colours) == {*TEXTS, *GROUNDS, "came", "went", "line", "field", "hint"}
     least = {
         **dict.fromkeys(product(TEXTS, GROUNDS), 5),
         ("ink", "came"): 5,
         ("ink", "went"): 5,
+        ("ink", "line"): 5,
+        ("hint", "paper"): 4.5,
         ("field", "paper"): 3,
     }
     found = {pair: contrast(*map(colours.get, pair)) for pair in least}
