@@ -327,5 +327,15 @@ def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)
 
 
+@situation(7, "MirrorLate")
+def a_first_copy_has_taken_an_hour(main: Scraped) -> None:
+    main.set("mirror_lag_seconds", lambda time: HOUR + time)
+
+
+@situation(17, "MirrorFailing")
+def a_target_has_revoked_the_token_of_a_mirror(main: Scraped) -> None:
+    main.set("mirrors_failing", lambda time: 1, cause="token-refused")
+
+
 if __name__ == "__main__":
     sys.stdout.write(rules_test(*SITUATIONS))

@@ -259,6 +259,23 @@ groups:
           summary: "{{ $labels.cluster }}: a webhook's event has waited {{ $value | humanizeDuration }}"
           runbook: docs/run/monitoring.md#hookslate
 
+      - alert: MirrorLate
+        expr: max by (cluster) (gitquorum_mirror_lag_seconds) > 900
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a push mirror has been behind for {{ $value | humanizeDuration }}"
+          runbook: docs/run/monitoring.md#mirrorlate
+
+      # A staging copy holds its mirrors on purpose.
+      - alert: MirrorFailing
+        expr: max by (cluster, cause) (gitquorum_mirrors_failing{cause!="held"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a push mirror keeps failing with {{ $labels.cause }}"
+          runbook: docs/run/monitoring.md#mirrorfailing
+
       # Send this to an external service that notifies you when the alert stops arriving.
       - alert: Watchdog
         expr: vector(1)
