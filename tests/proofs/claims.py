@@ -305,6 +305,15 @@ OPERATIONS = [
         "A dead machine, a lost majority and a total loss each ended with three copies and a push",
     ),
     Proof(
+        "site-loss",
+        "A backup in a bucket outlives the site",
+        "make test-site-loss",
+        9,
+        "Another node finished a killed backup. New hosts restored everything from SeaweedFS, "
+        "with one secret",
+        cores=0.5,
+    ),
+    Proof(
         "accidents",
         "`doctor`'s advice repairs accidents",
         "make test-accidents SEEDS=100 REAL=2",
@@ -317,7 +326,8 @@ OPERATIONS = [
         "Planned steps on Kubernetes fail no push",
         "make test-pods",
         30,
-        "With DNS caches of 30 and 60 s, none failed in a planned step, and none of {} was lost",
+        "With DNS caches of 30 and 60 s, none failed in a planned step, and none of {} was lost. "
+        "Scheduled backups went on without the pod that had run them",
         (r"in all: (\d+) acknowledged",),
     ),
     Proof(
@@ -412,10 +422,10 @@ OPERATIONS = [
     ),
     Proof(
         "seaweedfs",
-        "git-lfs works with a real bucket",
+        "git-lfs and backups work with a real bucket",
         "make test-seaweedfs",
         1.5,
-        "It did with SeaweedFS",
+        "They did with SeaweedFS, and the stock `age` decrypted a backup's file",
         cores=0.5,
     ),
     Proof(

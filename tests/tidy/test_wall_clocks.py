@@ -23,7 +23,7 @@ EXCEPTIONS = {
         "broker/codec.py node/common/logs.py "
         "node/common/platform/machine.py node/workers/html/formatting.py "
         "node/command/audit/audit.py node/backup/backup.py node/command/doctor/machine.py "
-        "node/storage/journal/tables/epochs.py"
+        "node/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
         "node/workers/objects/builder.py node/command/cluster/selfcheck.py "

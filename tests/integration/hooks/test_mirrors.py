@@ -117,8 +117,7 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         await both.add()
 
         # Somebody pushes to the target.
-        shutil.rmtree(there.client("acme/web"))
-        shutil.copytree(here.client("acme/web"), there.client("acme/web"))
+        shutil.copytree(here.client("acme/web"), there.client("acme/web"), dirs_exist_ok=True)
         foreign = await there.commit("acme/web", {"a": "theirs"})
         await here.commit("acme/web", {"a": "2"})
         await here.commit("acme/web", {"b": "2"}, branch="topic", onto=first)
