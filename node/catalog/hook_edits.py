@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from node.access.hook_rights import creator_administers, of_owner, of_pattern
+from node.access.hook_rights import covering, creator_administers, of_owner, of_pattern
 from node.access.hooks import OPERATOR, PATTERNS_MAX, Deleted, Hook
 from node.access.records import encode, tag_of
 from node.access.rules import rights
@@ -134,6 +134,12 @@ def migrated(access: AccessState, hook: Hook) -> Hook | None:
         return None
     owned = all(creator_administers(access, hook, each, _ANY_TIME) for each in result.scopes)
     return replace(result, owned=owned)
+
+
+def disarmed(access: AccessState, repository: RepoId) -> Hooks:
+    """Pauses the mirrors of a repository that may have lost pushes."""
+    found = covering(access, repository, 0)
+    return {name: replace(hook, armed="") for name, hook in found.items() if hook.armed}
 
 
 def expired(hook: Hook, until_ms: int) -> Hook | None:

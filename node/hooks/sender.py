@@ -471,6 +471,14 @@ class Sender:
             failure = MirrorFailed(
                 Cause.NODE_FAILED, f"{self._env.config.me} cannot read the repository: {error}"
             )
+        except Superseded:
+            raise
+        except Exception as error:
+            if not backlog.failures:
+                log.warning(
+                    "hook event not made", hook=backlog.name, error=str(error), exc_info=True
+                )
+            failure = MirrorFailed(Cause.NODE_FAILED, f"{self._env.config.me} failed; see its log")
         else:
             backlog.accepted()
             await self.exchange.merge(

@@ -26,6 +26,7 @@ import structlog
 
 from node.access.records import ACCESS_REPOSITORY
 from node.access.state import AccessState
+from node.catalog import hook_edits
 from node.catalog import recovery_edits as edits
 from node.catalog.index import Kind
 from node.catalog.references import reference_in
@@ -424,6 +425,8 @@ class RecoveryService:
                 access.lists,
                 (each for each in self._survey.successors(old_id) if each != report.new_id),
             )
+            if not job.stored.home_id:
+                tags |= hook_edits.tags_of(hook_edits.disarmed(access, old_id))
             return tags | edit(access.lists.updated(tags))
 
         await self._writer.change(job.actor, change)

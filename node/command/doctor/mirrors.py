@@ -77,4 +77,8 @@ def _waiting(state: str, found: list[MirrorShown]) -> Check:
     if state == "unknown":
         return Check(_CHECK, "note", f"too few nodes know the state of {names}")
     lag_s = max(each["lag_s"] for each in found)
-    return Check(_CHECK, "note", f"still being sent after {lag_s:,.0f} s: {names}")
+    detail = f"still being sent after {lag_s:,.0f} s: {names}"
+    if lag_s < LATE_S:
+        return Check(_CHECK, "note", detail)
+    fix = "unless that is a large first copy, look for 'mirror not updated' in: gitquorum logs"
+    return Check(_CHECK, "problem", detail, fix)

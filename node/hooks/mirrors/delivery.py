@@ -9,27 +9,30 @@ that case when it has written, and then writes the newer value at once.
 """
 
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from functools import partial
+from itertools import filterfalse
 
 from node.access import hook_rights
 from node.access.hooks import PREFIX, Hook
 from node.access.mirrors import arming, url_for
 from node.access.rules import Ruling
 from node.catalog.restoration import awaits_takeover, held_back
+from node.common.bounded_dict import BoundedDict
 from node.common.tasks import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
+from node.hooks.backlog import id_of
 from node.hooks.delivery import WRITE_OUT_S, AccessRecords, Superseded
 from node.hooks.events import EventHistory
-from node.hooks.mirrors.history import has_news, selection_of, span_of
+from node.hooks.mirrors.history import NO_PROGRESS, MirrorHistory, Progress, Span, selection_of
 from node.hooks.mirrors.plan import Permits, Plan, plan_of
-from node.hooks.mirrors.writer import Writer
+from node.hooks.mirrors.writer import Writer, refusal_of, some_refs
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.ports.stored import Stored, as_bytes
 from node.protocol.messages import MirrorConflict
-from node.protocol.model.ids import ZERO_OID, Digest, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
@@ -40,6 +43,8 @@ from node.replica.replicas import Replicas
 CONFLICTS_MAX = 100
 """The number of conflicts that are listed for one repository."""
 PASSES_MAX = 3
+REMEMBERED_MAX = 1000
+"""The number of unfinished updates whose progress a node remembers."""
 
 Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
 
@@ -68,6 +73,8 @@ class MirrorDelivery:
         self._edges = edges.mirrors
         self._reader = Reader(env, cluster)
         self._download: Download | None = None
+        self._progress = BoundedDict[tuple[str, RepoId, int, int], Progress](REMEMBERED_MAX)
+        """By mirror, repository, cursor, and the version of the repository's last deletion."""
 
     def read_files_with(self, download: Download) -> None:
         """Sets the source of large files, which belongs to a higher layer."""
@@ -127,26 +134,23 @@ class MirrorDelivery:
         if not (register.exists and self._covers(name, repository)):
             return taken
         self._check(name, mirror, repository)
-        past = EventHistory(self._journal, repository)
         is_known = taken > register.deleted_at_version
-        if is_known and not await has_news(past, taken, version, selection_of(mirror)):
+        if is_known and not await self._history(mirror, repository).has_news(taken, version):
             return version
 
         try:
             for _ in range(PASSES_MAX):
-                sent, is_outdated = await self._update(name, mirror, register, taken)
-                if not is_outdated:
-                    break
+                if sent := await self._update(name, mirror, register, taken):
+                    self.results["ok"] += 1
+                    return sent
         except MirrorFailed:
             self.results["failed"] += 1
             raise
-        self.results["ok"] += 1
-        return sent
+        raise Superseded
 
-    async def _update(
-        self, name: str, mirror: Hook, seen: Register, taken: int
-    ) -> tuple[int, bool]:
-        """Returns the version that was sent, and whether a lease may have let an old value pass."""
+    async def _update(self, name: str, mirror: Hook, seen: Register, taken: int) -> int | None:
+        """Returns the version that was sent, or ``None`` if a lease may have let an old value
+        pass."""
         repository = seen.repository
         remote = self._remote(name, mirror, seen)
         object_format = None if seen.takes_any_format else seen.object_format
@@ -154,38 +158,58 @@ class MirrorDelivery:
         register = await self._read(name, mirror, seen, remote)
         version = register.position.version
 
-        past = EventHistory(self._journal, repository)
-        start = taken or await past.version_at(mirror.since, version)
-        is_sent = selection_of(mirror)
-        span = await span_of(
-            past, max(start, register.deleted_at_version), version, is_sent, theirs
+        key = (id_of(name, mirror), repository, taken, register.deleted_at_version)
+        progress = self._progress.get(key, NO_PROGRESS)
+        history = self._history(mirror, repository)
+        start = taken or await history.past.version_at(mirror.since, version)
+        span = await history.span(
+            max(start, register.deleted_at_version), version, theirs, progress
         )
-        if span.restored:
-            raise _paused(remote.mirror, "the repository is paused, because it was restored")
-        if any(RefName(each[:-1]) in register.refs.folders for each in INCOMPLETE_PREFIXES):
-            raise MirrorFailed(
-                Cause.INCOMPLETE,
-                "the repository is incomplete: if its import was interrupted, run that again",
-            )
+        _check_complete(remote, register, span)
 
-        is_empty = not any(map(is_sent, theirs))
-        is_first = taken <= register.deleted_at_version or span.relabeled or is_empty
+        is_new = taken <= register.deleted_at_version and not progress.version
+        is_first = is_new or span.relabeled or not any(map(history.is_sent, theirs))
+
+        def is_unsent(ref: str) -> bool:
+            return is_first or ref in progress.unsent
+
         permits = Permits(repository, taken, mirror.overwrite)
-        plan = await offloaded(
-            register.refs,
-            partial(plan_of, register.refs, theirs, is_sent, span, permits, is_first=is_first),
+        planning = partial(
+            plan_of, register.refs, theirs, history.is_sent, span, permits, is_unsent
         )
+        plan = await offloaded(register.refs, planning)
         await self._find_fast_forwards(register, plan)
 
         check = partial(self._check, name, mirror, repository)
         writer = Writer(self._edges, register, remote, theirs, check)
-        missing = await writer.send_files(plan.tips, plan.known, self._read_file)
+        missing = await writer.send_files(plan.tips, plan.known, progress.missing, self._read_file)
         refused = await writer.send_refs(plan.writes)
-        written = [each for each in plan.writes if each.ref not in refused]
-        if await self._has_returned(register, written):
-            return version, True
-        self._report(remote, register, plan.conflicts, permits, refused, missing)
-        return version, False
+        if await self._has_returned(register, [w for w in plan.writes if w.ref not in refused]):
+            return None
+
+        left = frozenset((*refused, *(each.ref for each in plan.conflicts)))
+        owed = frozenset(filterfalse(history.is_lost, missing))
+        if not (left or owed):
+            self._progress.pop(key, None)
+            return version
+        self._progress[key] = Progress(version, left, frozenset(filter(is_unsent, left)), owed)
+        shown = self._access.state.lists.shown(register)
+        raise _left_behind(remote, shown, plan.conflicts, permits, refused)
+
+    def _history(self, mirror: Hook, repository: RepoId) -> MirrorHistory:
+        access = self._access.state
+        name = access.lists.name_of(repository)
+
+        def is_elsewhere(former: str) -> bool:
+            has_same_owner = former.lower().partition("/")[0] == name.lower().partition("/")[0]
+            return not has_same_owner or url_for(mirror, former) != url_for(mirror, name)
+
+        return MirrorHistory(
+            EventHistory(self._journal, repository),
+            selection_of(mirror),
+            frozenset(access.repository(repository).lost_files),
+            is_elsewhere,
+        )
 
     async def _read(self, name: str, mirror: Hook, seen: Register, remote: Remote) -> Register:
         """Reads the repository from a majority, and then the rights. A push that follows the
@@ -198,6 +222,14 @@ class MirrorDelivery:
         is_same = register.exists and register.deleted_at_version == seen.deleted_at_version
         if not is_same or self._remote(name, mirror, register) != remote:
             raise Superseded
+        listing = self._access.state.lists.get(register.repository)
+        if (
+            listing
+            and listing.last
+            and register.labeled <= listing.last.version
+            and listing.pending
+        ):
+            raise Superseded  # the history does not show the repository's new name yet
         if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
             raise ReadUnavailable("this node cannot write the repository's files now")
         return register
@@ -214,50 +246,9 @@ class MirrorDelivery:
             return False
         leases = {each.ref: each.lease for each in written}
         newest = await self._reader.linearizable(await self._replicas.get(sent.repository))
-        past = EventHistory(self._journal, sent.repository)
-        span = await span_of(
-            past, sent.position.version, newest.position.version, leases.__contains__, leases
-        )
+        history = MirrorHistory(EventHistory(self._journal, sent.repository), leases.__contains__)
+        span = await history.span(sent.position.version, newest.position.version, leases)
         return bool(span.own)
-
-    def _report(
-        self,
-        remote: Remote,
-        register: Register,
-        conflicts: Sequence[RefWrite],
-        permits: Permits,
-        refused: Mapping[str, str],
-        missing: Collection[Digest],
-    ) -> None:
-        """Raises ``MirrorFailed`` if the update has left something behind."""
-        shown = self._access.state.lists.shown(register)
-        if conflicts:
-            listed = [
-                MirrorConflict(permits.id_of(each), each.ref, each.lease)
-                for each in conflicts[:CONFLICTS_MAX]
-            ]
-            verb = "deleted" if conflicts[0].lease == ZERO_OID else "changed"
-            raise MirrorFailed(
-                Cause.CONFLICT,
-                f"somebody else has {verb} {_some([each.ref for each in conflicts])} at the "
-                "target: merge their work here, or discard it with: "
-                f"gitquorum push-mirror overwrite {remote.mirror} {shown}",
-                conflicts=listed,
-            )
-        if refused:
-            raise MirrorFailed(
-                Cause.REFS_REFUSED,
-                f"the target refuses {_some(sorted(refused))} ({refused[min(refused)]}): "
-                "allow the push there, for example in its branch protection",
-            )
-        accepted = self._access.state.repository(register.repository).lost_files
-        lacking = [each for each in missing if each not in accepted and each[:16] not in accepted]
-        if lacking:
-            raise MirrorFailed(
-                Cause.FILES_MISSING,
-                "some large files were not sent, because they were never uploaded here; "
-                f"see: gitquorum lfs missing {shown}",
-            )
 
     def _covers(self, name: str, repository: RepoId) -> bool:
         access = self._access.state
@@ -302,5 +293,40 @@ def _paused(mirror: str, what: str) -> MirrorFailed:
     )
 
 
-def _some(refs: Sequence[str]) -> str:
-    return refs[0] + (f" and {len(refs) - 1:,} more" if len(refs) > 1 else "")
+def _check_complete(remote: Remote, register: Register, span: Span) -> None:
+    if span.restored:
+        raise _paused(remote.mirror, "the repository is paused, because it was restored")
+    if any(RefName(each[:-1]) in register.refs.folders for each in INCOMPLETE_PREFIXES):
+        raise MirrorFailed(
+            Cause.INCOMPLETE,
+            "the repository is incomplete: if its import was interrupted, run that again",
+        )
+
+
+def _left_behind(
+    remote: Remote,
+    repository: str,
+    conflicts: Sequence[RefWrite],
+    permits: Permits,
+    refused: Mapping[str, str],
+) -> MirrorFailed:
+    """Describes the first of these: conflicts, refused refs, and missing large files."""
+    if conflicts:
+        verb = "deleted" if conflicts[0].lease == ZERO_OID else "changed"
+        return MirrorFailed(
+            Cause.CONFLICT,
+            f"somebody else has {verb} {some_refs([each.ref for each in conflicts])} at the "
+            "target: merge their change here, or discard it with: "
+            f"gitquorum push-mirror overwrite {remote.mirror} {repository}",
+            conflicts=[
+                MirrorConflict(permits.id_of(each), each.ref, each.lease)
+                for each in conflicts[:CONFLICTS_MAX]
+            ],
+        )
+    if refused:
+        return refusal_of(refused)
+    return MirrorFailed(
+        Cause.FILES_MISSING,
+        "some large files were not sent, because they were never uploaded here; "
+        f"see: gitquorum lfs missing {repository}",
+    )

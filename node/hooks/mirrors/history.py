@@ -1,18 +1,18 @@
 """Reads from a repository's history which values a mirror may have written.
 
 Nodes do not record what they send. Whichever voter sent it, it was a value that the ref has had
-here since the last complete update. Any other value at the target is somebody else's.
+here since it was last known to be equal at the target. Any other value there is somebody else's.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from node.access.hooks import Hook
 from node.access.ref_patterns import lookup
-from node.catalog.recovery_edits import may_succeed
+from node.catalog.repositories import Event
 from node.hooks.events import EventHistory
 from node.protocol.model.change import Change
-from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
 
 SENT_PREFIXES = ("refs/heads/", "refs/tags/")
@@ -26,49 +26,88 @@ def selection_of(mirror: Hook) -> Selection:
     return lambda ref: ref.startswith(SENT_PREFIXES) and (not mirror.refs or bool(matches(ref)))
 
 
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """What an update has achieved although it left something behind, so that the cursor has stayed.
+
+    Only the sender remembers this. Without it, an update takes every value since the cursor for the
+    mirror's own.
+    """
+
+    version: int = 0
+    """The refs that are not in ``left`` were equal at this version."""
+    left: frozenset[str] = frozenset()
+    unsent: frozenset[str] = frozenset()
+    """Those of ``left`` that belong to a first copy."""
+    missing: frozenset[Digest] = frozenset()
+    """The large files that the repository lacked."""
+
+
+NO_PROGRESS = Progress()
+
+
 @dataclass(slots=True)
 class Span:
-    """What has happened to a mirror's refs between two versions."""
+    """What has happened to a mirror's refs since they were equal at the target."""
 
     before: dict[str, Oid] = field(default_factory=dict)
-    """The refs that have changed, each with its value at the first version."""
+    """The refs that have changed, each with its value before that."""
     own: set[str] = field(default_factory=set)
     """The refs that have at some point had the value which they have at the target."""
     relabeled: bool = False
-    """Whether the repository was renamed or undeleted, so that its target may be another one."""
+    """Whether the repository was renamed or undeleted, so that the target may lack any ref."""
     restored: bool = False
-    """Whether a restore or a recovery has written refs."""
+    has_late_files: bool = False
+    """Whether a large file was uploaded after its loss had been accepted."""
 
 
-async def has_news(past: EventHistory, start: int, end: int, is_sent: Selection) -> bool:
-    """Whether a change between two versions concerns the target."""
-    async for change in past.changes(start, end):
-        updates = (update for request in change.requests for update in request.updates)
-        if change.requests[0].label or any(is_sent(update.ref) for update in updates):
-            return True
-    return False
+@dataclass(frozen=True, slots=True)
+class MirrorHistory:
+    """One repository's history, as it concerns one mirror. Methods raise ``NodeError``."""
 
+    past: EventHistory
+    is_sent: Selection
+    lost_files: Collection[str] = ()
+    is_elsewhere: Callable[[str], bool] = lambda name: False
+    """Whether the repository had another target, or none, under this former name."""
 
-async def span_of(
-    past: EventHistory, start: int, end: int, is_sent: Selection, theirs: Mapping[str, Oid]
-) -> Span:
-    """Compares the history between two versions with ``theirs``, the refs at the target."""
-    span = Span()
-    async for change in past.changes(start, end):
-        span.relabeled |= bool(change.requests[0].label)
-        span.restored |= _restores(change)
-        for request in change.requests:
-            for update in request.updates:
-                if not is_sent(update.ref):
-                    continue
-                span.before.setdefault(update.ref, update.old)
-                if theirs.get(update.ref, ZERO_OID) in (update.old, update.new):
-                    span.own.add(update.ref)
-    return span
+    async def has_news(self, start: int, end: int) -> bool:
+        """Whether a change between two versions concerns the target."""
+        async for change in self.past.changes(start, end):
+            updates = (update for request in change.requests for update in request.updates)
+            moves_refs = any(self.is_sent(update.ref) for update in updates)
+            if moves_refs or change.requests[0].label or self._adds_lost_files(change):
+                return True
+        return False
 
+    async def span(
+        self, start: int, end: int, theirs: Mapping[str, Oid], progress: Progress = NO_PROGRESS
+    ) -> Span:
+        """Compares the history between two versions with ``theirs``, the refs at the target."""
+        span = Span()
+        if not progress.left:
+            start = max(start, progress.version)
+        async for change in self.past.changes(start, end):
+            is_new = change.base.version >= progress.version
+            if label := change.requests[0].label:
+                span.relabeled |= is_new
+                if self.is_elsewhere(Event.of(label.text).previous):
+                    span.before.clear()
+                    span.own.clear()
+            span.has_late_files |= is_new and self._adds_lost_files(change)
+            for request in change.requests:
+                span.restored |= (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
+                for update in request.updates:
+                    if self.is_sent(update.ref) and (is_new or update.ref in progress.left):
+                        span.before.setdefault(update.ref, update.old)
+                        if theirs.get(update.ref, ZERO_OID) in (update.old, update.new):
+                            span.own.add(update.ref)
+        return span
 
-def _restores(change: Change) -> bool:
-    request = change.requests[0]
-    if request.parent and may_succeed(change.repository, request.parent):
-        return True
-    return any((each.key or "").startswith(RESTORED_PUSH_KEY_PREFIX) for each in change.requests)
+    def is_lost(self, file: Digest) -> bool:
+        """Whether an admin has accepted the file's loss."""
+        return file in self.lost_files or file[:16] in self.lost_files
+
+    def _adds_lost_files(self, change: Change) -> bool:
+        updates = (request.lfs for request in change.requests if request.lfs)
+        return any(self.is_lost(file.sha256) for update in updates for file in update.adds)

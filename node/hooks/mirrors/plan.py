@@ -52,18 +52,17 @@ def plan_of(
     is_sent: Selection,
     span: Span,
     permits: Permits,
-    *,
-    is_first: bool,
+    is_unsent: Selection,
 ) -> Plan:
-    """``is_first`` says that the target may lack refs that have not changed here."""
+    """``is_unsent`` selects the refs that the target may never have had, as in a first copy."""
     plan = Plan()
     for ref in sorted({*filter(is_sent, ours), *span.before}):
         found = ours.get(RefName(ref))
         write = RefWrite(ref, theirs.get(ref, ZERO_OID), found.oid if found else ZERO_OID)
-        is_due = is_first or ref in span.before
-        if is_due or write.lease != write.new:
+        is_due = is_unsent(ref) or ref in span.before
+        if is_due or write.lease != write.new or span.has_late_files:
             plan.tips.add(write.new)
-        if not is_first and write.lease != ZERO_OID:
+        if not (is_unsent(ref) or write.lease == ZERO_OID or span.has_late_files):
             plan.known.add(span.before.get(ref, write.new))
 
         if write.lease == write.new:

@@ -105,6 +105,7 @@ class HttpTargets:
                 raise _files_refused(remote, answer.error.message)
             actions = answer.actions or {}
             if upload := actions.get("upload"):
+                self._check_origins(remote, [each.href for each in actions.values() if each])
                 await self._put(remote, upload, file, read)
                 if verify := actions.get("verify"):
                     await self._post(remote, verify, objects[file.sha256])
@@ -160,7 +161,7 @@ class HttpTargets:
     ) -> AsyncIterator[tuple[aiohttp.ClientResponse, Callable[[float], None]]]:
         """Yields the response, and a function that restarts the timeout with a number of seconds.
         A streamed body gets that function too."""
-        self._check_origin(remote, url)
+        self._check_origins(remote, [url])
         if "Authorization" not in headers and _is_below(url, remote):
             headers = {**headers, "Authorization": authorization(remote.token)}
         loop = asyncio.get_running_loop()
@@ -189,17 +190,17 @@ class HttpTargets:
             reason = failure_of(error, "target", self._silence_s, proxied=is_proxied)
             raise MirrorFailed(Cause.TARGET_UNREACHABLE, reason) from None
 
-    def _check_origin(self, remote: Remote, url: str) -> None:
+    def _check_origins(self, remote: Remote, urls: Sequence[str]) -> None:
         try:
             # A signed address may be longer than a hook's URL, so only its origin is parsed.
-            origin, _ = split_url("/".join(url.split("/", 3)[:3]))
+            origins = {split_url("/".join(url.split("/", 3)[:3]))[0] for url in urls}
         except ValueError:
             raise _files_refused(remote, "it names an invalid address") from None
-        if origin not in self._origins:
+        if unlisted := sorted(origins.difference(self._origins)):
             raise MirrorFailed(
                 Cause.NOT_ALLOWED,
-                f"the target wants large files at {quoted(origin, remote.token)}, which is not in "
-                "mirror_targets: ask an operator to list it in node.toml on every node",
+                f"the target takes large files at {quoted(' and '.join(unlisted), remote.token)}, "
+                "which mirror_targets lacks: ask an operator to add that on every node",
             )
 
     def _opened(self) -> aiohttp.ClientSession:
@@ -285,6 +286,12 @@ def _refusal(remote: Remote, answer: aiohttp.ClientResponse) -> MirrorFailed:
             Cause.TOKEN_REFUSED,
             f"the target {remote.url} refuses the token with {status}: "
             f"create one there that may push, and run: gitquorum push-mirror token {remote.mirror}",
+        )
+    if status == HTTPStatus.NOT_FOUND and remote.url.removesuffix(".git").endswith(".wiki"):
+        return MirrorFailed(
+            Cause.TARGET_ABSENT,
+            f"the target {remote.url} does not exist: create the first page of that wiki there, "
+            "and then overwrite it when the mirror reports the conflict",
         )
     if status in (HTTPStatus.NOT_FOUND, HTTPStatus.GONE):
         return MirrorFailed(

@@ -4,7 +4,7 @@ then the refs."""
 import random
 from collections.abc import Callable, Collection, Mapping, Sequence
 
-from node.ports.mirrors import MirrorEdges, ReadFile, RefWrite, Remote
+from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed, ReadFile, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.names import PIECES_PREFIXES
 from node.protocol.model.register import Register
@@ -41,14 +41,18 @@ class Writer:
         self._pieces = {oid for ref, oid in theirs.items() if ref == PIECE_PREFIX + oid}
 
     async def send_files(
-        self, tips: Collection[Oid], known: Collection[Oid], read: ReadFile
+        self,
+        tips: Collection[Oid],
+        known: Collection[Oid],
+        owed: Collection[Digest],
+        read: ReadFile,
     ) -> set[Digest]:
-        """Uploads the large files that the new history points to, and no others.
-        Returns those that this repository lacks."""
+        """Uploads the large files that the new history points to, those that an earlier update has
+        ``owed``, and no others. Returns those that this repository lacks."""
         listed = self._register.files
-        if not (listed and tips):
-            return set()
-        names = await self._edges.outgoing.pointed_to(self._register, tips, known)
+        names = set(owed)
+        if tips:
+            names |= await self._edges.outgoing.pointed_to(self._register, tips, known)
         files = [listed[name].file for name in sorted(names) if name in listed]
         for first in range(0, len(files), FILES_PER_BATCH):
             self._check()
@@ -58,15 +62,14 @@ class Writer:
 
     async def send_refs(self, writes: Sequence[RefWrite]) -> dict[str, str]:
         """Returns the refs that the target has refused, each with the reason."""
-        refused = await self._send_pieces({each.new for each in writes} - {ZERO_OID})
-        if refused:
-            return refused
+        await self._send_pieces({each.new for each in writes} - {ZERO_OID})
 
         # A deletion may make room for a new ref, as that of a does for a/b. An empty repository
         # takes the first branch that it gets for its default.
         deletions = [each for each in writes if each.new == ZERO_OID]
         updates = [each for each in writes if each.new != ZERO_OID]
         head = [each for each in updates if each[:2] == (self._register.head, ZERO_OID)]
+        refused: dict[str, str] = {}
         for group in (deletions, head, [each for each in updates if each not in head]):
             refused |= await self._push_all(group)
         refused = await self._separate([each for each in writes if each.ref in refused], refused)
@@ -75,18 +78,17 @@ class Writer:
             refused = await self._push_all(pieces)
         return refused
 
-    async def _send_pieces(self, tips: set[Oid]) -> dict[str, str]:
+    async def _send_pieces(self, tips: set[Oid]) -> None:
         if not tips or self._register.pack_bytes <= PIECE_BYTES:
-            return {}
+            return
         known = set(self._theirs.values())
         outgoing = self._edges.outgoing
         while piece := await outgoing.next_piece(self._register, tips, known, PIECE_BYTES):
             refused = await self._push_all([RefWrite(PIECE_PREFIX + piece, ZERO_OID, piece)])
             if refused:
-                return refused
+                raise refusal_of(refused)
             known.add(piece)
             self._pieces.add(piece)
-        return {}
 
     async def _separate(self, writes: list[RefWrite], refused: dict[str, str]) -> dict[str, str]:
         """Pushes refused refs again in ever smaller groups, because a hook at the target refuses a
@@ -112,3 +114,15 @@ class Writer:
             batch = writes[first : first + REFS_PER_PUSH]
             refused |= await self._edges.outgoing.push(self._register, self._remote, batch)
         return refused
+
+
+def refusal_of(refused: Mapping[str, str]) -> MirrorFailed:
+    return MirrorFailed(
+        Cause.REFS_REFUSED,
+        f"the target refuses {some_refs(sorted(refused))} ({refused[min(refused)]}): "
+        "allow the push there, for example in its branch protection",
+    )
+
+
+def some_refs(refs: Sequence[str]) -> str:
+    return refs[0] + (f" and {len(refs) - 1:,} more" if len(refs) > 1 else "")

@@ -79,7 +79,7 @@ async def test_a_wrong_answer_is_never_taken_for_an_empty_repository(hosts, stat
 
 async def test_large_files_go_only_to_an_allowed_origin_and_without_the_token(hosts):
     target, other = hosts
-    with pytest.raises(MirrorFailed, match=f"{other.url}, which is not in mirror_targets"):
+    with pytest.raises(MirrorFailed, match=f"{other.url}, which mirror_targets lacks"):
         await upload(target, f"{other.url}/file", [target.url])
     assert not other.asked
 

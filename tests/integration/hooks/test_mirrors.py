@@ -7,9 +7,13 @@ import os
 import shutil
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
+from functools import partial
 from hashlib import sha256
 from typing import Any
 
+import pytest
+
+from node.hooks.mirrors.targets import HttpTargets
 from node.ports.mirrors import DataStamp
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
@@ -17,11 +21,13 @@ from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, stream
+from tests.support.in_process.runtime import OPERATOR, push_to, stream
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 
 SETTINGS = "/acme/web/settings"
+
+without_files = partial(push_to, options=(b"missing-files",))
 
 
 @dataclass
@@ -107,6 +113,36 @@ async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsy
         assert len((await register(both.there)).files) == 3
 
 
+@pytest.mark.parametrize("accepted", [False, True], ids=["reported", "loss-accepted"])
+async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
+    tmp_path, capsys, monkeypatch, accepted
+):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        # The target takes the commit only if it has the file, so the upload is observed instead.
+        pointer = await upload(both.there, b"late")
+        uploads = []
+        original = HttpTargets.upload
+
+        async def noting(self, remote, files, read):
+            uploads.extend(files)
+            await original(self, remote, files, read)
+
+        monkeypatch.setattr(HttpTargets, "upload", noting)
+        await both.add()
+        monkeypatch.setattr("tests.support.in_process.site.push_to", without_files)
+        await both.here.commit("acme/web", {"late.psd": pointer})
+        (problem,) = (await both.reaches("failing")).problems
+        assert "gitquorum lfs missing acme/web" in problem.text
+        if accepted:
+            await both.shell.run("lfs missing acme/web --accept")
+            await both.here.commit("acme/web", {"a": "1"})
+            await both.reaches("current")
+
+        await upload(both.here, b"late")
+        await both.assert_equal()
+        assert [each.size_bytes for each in uploads] == [4]
+
+
 async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here, there, shell = both.here, both.there, both.shell
@@ -127,7 +163,7 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert (await register(there)).refs["refs/heads/main"].oid == foreign
 
         # The branch is protected there too.
-        await both.other.run("repo protect acme/web main")
+        await there.edit({"acme/web": {"protect": {"refs/heads/main": {"force": []}}}})
         refused = await shell.run("push-mirror overwrite copy acme/web main", code=1)
         assert f"discards {foreign}" in refused.err
         assert "the target refuses refs/heads/main" in refused.err

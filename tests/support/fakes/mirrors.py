@@ -53,6 +53,9 @@ class FakeTargets:
     async def descends(self, register, old, new):
         return int(old, 16) < int(new, 16)
 
+    async def pointed_to(self, register, tips, known):
+        return set()
+
     async def push(self, register, remote, writes):
         host = self._host
         if host.before_push:

@@ -13,6 +13,7 @@ from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
+from tests.support.in_process.lost_disks import FIVE
 from tests.support.in_process.runtime import OPERATOR, oid, push_to, simulated
 from tests.support.waiting import until
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, HookCluster
@@ -40,6 +41,10 @@ class MirrorCluster(HookCluster):
     async def mirror(self, pattern="bob/web", url=f"{ORIGIN}/copies/{{name}}.git", **fields):
         await asyncio.sleep(0.01)
         await self.service.mirrors.add(BOB, "copy", url, [pattern], TOKEN, **fields)
+
+    async def voters(self, name="bob/web"):
+        view = next(box.runtime.cluster for box in self.boxes.values() if box.up)
+        return (await view.locator.find(view.catalog.id_of(name))).voters.nodes
 
     async def put(self, ref, number, name="bob/web"):
         """Sets a ref to a commit, or with 0 deletes it."""
@@ -166,6 +171,49 @@ async def test_a_permit_to_overwrite_covers_neither_a_newer_commit_nor_a_later_c
         await cluster.put(MAIN, 3)
         await cluster.fails_with("conflict")
         assert cluster.theirs[MAIN] == FOREIGN
+
+
+@simulated
+async def test_a_lasting_conflict_does_not_let_the_mirror_undo_changes_to_other_refs():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1, stuck=1)
+        cluster.theirs["refs/heads/stuck"] = FOREIGN
+        await cluster.put(MAIN, 2)
+        await cluster.put(TOPIC, 2)
+        await asyncio.sleep(3)
+        assert cluster.theirs[TOPIC] == oid(2)
+        cluster.theirs[MAIN] = oid(1)
+        del cluster.theirs[TOPIC]
+        await asyncio.sleep(12)
+        assert len((await cluster.fails_with("conflict")).conflicts) == 3
+        assert cluster.theirs == {MAIN: oid(1), "refs/heads/stuck": FOREIGN}
+
+
+@simulated
+async def test_what_happened_under_a_former_name_deletes_nothing_at_the_new_target():
+    async with MirrorCluster() as cluster:
+        shop = cluster.other_host.repositories[f"{ORIGIN}/copies/shop.git"] = {}
+        shop |= {MAIN: oid(5), TOPIC: oid(5)}
+        await cluster.mirror("bob/*")
+        await cluster.make("bob/draft")
+        for ref, number in ((MAIN, 5), (TOPIC, 5), (TOPIC, 0), (MAIN, 4)):
+            await cluster.put(ref, number, "bob/draft")
+        await cluster.rename("bob/draft", "bob/shop")
+        await asyncio.sleep(15)
+        await cluster.fails_with("conflict")
+        assert shop == {MAIN: oid(5), TOPIC: oid(5)}
+
+
+@simulated
+async def test_an_unexpected_error_is_shown():
+    async def disk_full(node):
+        raise OSError("no space left")
+
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        cluster.other_host.before_push = disk_full
+        await cluster.put(MAIN, 2)
+        await cluster.fails_with("node-failed")
 
 
 @simulated
@@ -426,6 +474,25 @@ async def test_mirrors_pause_when_an_operator_accepts_a_loss():
         await asyncio.sleep(10)
         await cluster[lost[0]].runtime.membership.rejoin_from(frozenset([survivor]))
         await asyncio.sleep(60)
+        await cluster.reaches("paused")
+
+
+@simulated
+async def test_a_mirror_pauses_when_its_repository_is_recovered_from_one_copy():
+    async with MirrorCluster(nodes=FIVE, replicas=3) as cluster:
+        survivor, *lost = await cluster.voters()
+        await cluster.mirror()
+        await cluster.reaches("current")
+        for node in lost:
+            await cluster[node].crash()
+        await cluster.settle(3)
+        for node in lost:
+            await cluster.drain(node, survivor)
+        recover = cluster[survivor].service.recovery.recover
+        for state in ("copying", "done"):
+            report = await recover("operator", RepositoryName.parse("bob/web"), accept_loss=True)
+            assert report.state == state
+            await cluster.settle(5)
         await cluster.reaches("paused")
 
 
