@@ -12,18 +12,10 @@ caller's ``Reporter``. Setup, mirrors and recoveries also use ``Folder``, ``Sour
 from node.backup.backup import Run, check_destination, make_backup
 from node.backup.choice import number_at
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
-from node.backup.folder import (
-    OWN_NAMES,
-    Damaged,
-    Folder,
-    Summary,
-    file_of,
-    is_encrypted,
-    reading,
-    writing,
-)
+from node.backup.folder import OWN_NAMES, Damaged, Folder, Summary, file_of
 from node.backup.keys import saved_keys
 from node.backup.objects import objects_of
+from node.backup.opening import is_encrypted, reading, writing
 from node.backup.outcome import BackupOutcome
 from node.backup.prune import Pruned, prune_backups
 from node.backup.report import Report

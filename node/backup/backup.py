@@ -30,11 +30,12 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
-from node.backup.folder import Backup, Creation, Damaged, Folder, Outline, Saved, file_of, writing
+from node.backup.folder import Backup, Creation, Damaged, Folder, Outline, Saved, file_of
 from node.backup.identity import is_from
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
 from node.backup.objects import PointerSearch, lists_in, reached_files
+from node.backup.opening import writing
 from node.backup.outcome import BackupOutcome, LackingFile, WhyLacking
 from node.backup.proof import saved_value
 from node.backup.prune import Pruned, notices, remove_old

@@ -11,7 +11,8 @@ from pathlib import Path
 import msgspec
 
 from node.backup.destination import Destination
-from node.backup.folder import KEYS, Backup, Damaged, Folder, backup_file, file_of, reading
+from node.backup.folder import KEYS, Backup, Damaged, Folder, backup_file, file_of
+from node.backup.opening import reading
 from node.backup.records import Missing
 from node.client.errors import CommandError
 from node.crypto.invitations import Welcome

@@ -22,9 +22,9 @@ from node.backup.folder import (
     backup_file,
     file_of,
     given_up_file,
-    reading,
 )
 from node.backup.notes import Notes
+from node.backup.opening import reading
 from node.backup.proof import outline_of
 from node.backup.retention import Keep, Protected, protected
 from node.client.disk_map import DiskMap, disk_set

@@ -16,9 +16,10 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.backup.choice import number_at
 from node.backup.destination import Destination
-from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, reading
+from node.backup.folder import Backup, Damaged, Folder, OnlyCopy
 from node.backup.identity import CONTINUING, Identity, is_from
 from node.backup.notes import Notes
+from node.backup.opening import reading
 from node.backup.owners import Owners
 from node.backup.rebuild import Rebuild, is_system
 from node.backup.report import Order, Report

@@ -13,9 +13,10 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY
 from node.backup.destination import Destination
 from node.backup.files import first_generation
-from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline, reading
+from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline
 from node.backup.keys import keys_of
 from node.backup.objects import lists_in
+from node.backup.opening import reading
 from node.backup.proof import saved_value
 from node.backup.records import Missing
 from node.backup.rights import saved_records

@@ -13,7 +13,8 @@ import pytest
 
 from node.backup import Keep, new_secret, prune_backups, verify_backups
 from node.backup.concurrency import TOMBSTONE, Overtaken
-from node.backup.folder import Backup, Saved, file_of, reading, writing
+from node.backup.folder import Backup, Saved, file_of
+from node.backup.opening import reading, writing
 from node.client.errors import CommandError, Exit
 from node.command.backup.listing import list_backups
 from tests.support.backup_bucket import SECRET, backup_bucket, destination

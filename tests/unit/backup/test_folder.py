@@ -10,16 +10,8 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.backup.folder import (
-    Backup,
-    Damaged,
-    Folder,
-    Saved,
-    backup_file,
-    file_of,
-    reading,
-    writing,
-)
+from node.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of
+from node.backup.opening import reading, writing
 from node.backup.proof import saved_value
 from node.backup.prune import remove_old
 from node.backup.retention import Keep

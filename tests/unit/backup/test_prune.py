@@ -8,16 +8,8 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from node.backup.folder import (
-    Backup,
-    Folder,
-    OnlyCopy,
-    Saved,
-    backup_file,
-    file_of,
-    reading,
-    writing,
-)
+from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of
+from node.backup.opening import reading, writing
 from node.client.errors import CommandError, Exit
 from node.command.backup.prune import Periods, prune
 from node.command.backup.verify import verify

@@ -8,8 +8,9 @@ import msgspec
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Saved, backup_file, file_of, writing
+from node.backup.folder import Backup, Saved, backup_file, file_of
 from node.backup.objects import objects_of
+from node.backup.opening import writing
 from node.backup.proof import value_in
 from node.backup.prune import remove_old
 from node.backup.retention import Keep
