@@ -15,12 +15,14 @@ from node.catalog.restoration import awaits_takeover, held_back
 from node.hooks.backlog import id_of
 from node.hooks.sender import Sender
 from node.peers.peers import Peers
+from node.ports.errors import ReadUnavailable
 from node.ports.journal import LevelStore
 from node.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.features import Feature
+from node.protocol.model.times import UNDECIDED
 from node.service.access.authorizer import Access
-from node.service.admin.hooks import HookService
+from node.service.admin.hooks import START_DOUBT_MS_MAX, HookService
 from node.service.admin.mirror_states import MirrorReports, MirrorState, MirrorStates
 
 PAGE = 100
@@ -90,6 +92,10 @@ class MirrorService:
 
         def edit(mirror: Hook) -> Hook:
             self._check_usable(mirror)
+            if self._peers.clock.bounds().doubt_ms > START_DOUBT_MS_MAX:
+                raise ReadUnavailable(
+                    f"{UNDECIDED}, so the mirror was not resumed: try again, or use another node"
+                )
             return self._armed(replace(mirror, overwrite=()), mirror.since)
 
         return await self._change(by, name, edit)

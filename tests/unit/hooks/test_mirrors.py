@@ -8,7 +8,7 @@ import pytest
 from node.access.edit import HookAbsent, HookExists
 from node.access.records import RecordRefused, as_json
 from node.catalog.restoration import Restoration
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
@@ -423,6 +423,21 @@ async def test_an_imported_mirror_is_paused_and_a_staging_copy_cannot_resume_it(
         await cluster.service.mirrors.resume(BOB, "copy")
         await cluster.reaches("current")
         assert cluster.theirs == {MAIN: oid(2)}
+
+
+@simulated
+async def test_a_mirror_is_not_resumed_while_the_clocks_disagree():
+    """A start in the future would hide every restore until then."""
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        wrong, _, stopped = cluster.nodes
+        await cluster[stopped].crash()
+        await cluster[wrong].crash()
+        cluster[wrong].clock.ahead_ms = 500 * 86_400_000
+        await cluster[wrong].start()
+        await asyncio.sleep(10)
+        with pytest.raises(ReadUnavailable, match="not resumed"):
+            await cluster[wrong].service.mirrors.resume(BOB, "copy")
 
 
 @simulated
