@@ -54,8 +54,9 @@ def omissions(
         if name.startswith(PREFIX):
             differs = record != present.get(name) and not has_ended(record)
             if differs and (accounts or not patterns.isdisjoint(record["repos"])):
-                webhook = f"webhook {name.removeprefix(PREFIX)}"
-                yield f"{webhook}: its saved settings" if name in present else webhook
+                noun = "push mirror" if record.get("format") == "mirror" else "webhook"
+                hook = f"{noun} {name.removeprefix(PREFIX)}"
+                yield f"{hook}: its saved settings" if name in present else hook
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))
         elif accounts and record.get("kind") in ("user", "group"):

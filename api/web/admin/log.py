@@ -13,6 +13,7 @@ from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
+from node.access.hooks import PREFIX, Hook
 from node.access.log import RecordChange, Selection, concerns, hooked_by
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.text.access_records import words
@@ -32,6 +33,14 @@ DAY_MS = 86_400_000
 class Entry(NamedTuple):
     change: RecordChange
     lines: list[str]
+
+    @property
+    def record(self) -> str:
+        """The record's name. That of a push mirror begins like a webhook's, so it is replaced."""
+        record = self.change.after or self.change.before
+        if isinstance(record, Hook) and record.is_mirror:
+            return f"{record.noun} {self.change.name.removeprefix(PREFIX)}"
+        return self.change.name
 
 
 class Filter(NamedTuple):
@@ -162,7 +171,15 @@ def _lines(change: RecordChange) -> list[str]:
     before, after = (
         None if record is None else for_logs(record) for record in (change.before, change.after)
     )
-    return list(words(before, after)) or ["no visible setting changed"]
+    return [*words(before, after), *_arming(change)] or ["no visible setting changed"]
+
+
+def _arming(change: RecordChange) -> list[str]:
+    """Says whether a push mirror was paused or resumed, which none of its settings shows."""
+    before, after = change.before, change.after
+    if isinstance(before, Hook) and isinstance(after, Hook) and before.armed != after.armed:
+        return ["resumed" if after.armed else "paused"]
+    return []
 
 
 def _start_ms(day: str) -> int:

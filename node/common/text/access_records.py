@@ -22,7 +22,8 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
         yield f"renamed to {after['renamed_to']}" if after and "renamed_to" in after else "removed"
         return
     if before is None or before.get("kind") == "removed":
-        yield f"added a {after['kind']}" if "kind" in after else "first settings"
+        kind = "push mirror" if after.get("format") == "mirror" else after.get("kind")
+        yield f"added a {kind}" if kind else "first settings"
     old = _settings(before or {})
     new = _settings(after)
     for name in sorted(old.keys() | new.keys()):

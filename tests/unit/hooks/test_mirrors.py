@@ -7,7 +7,9 @@ import pytest
 
 from node.access.edit import HookAbsent, HookExists
 from node.access.records import RecordRefused, as_json
+from node.backup.omissions import omissions
 from node.catalog.restoration import Restoration
+from node.common.text.access_records import words
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RepositoryName
@@ -438,6 +440,12 @@ async def test_a_mirror_is_not_resumed_while_the_clocks_disagree():
         await asyncio.sleep(10)
         with pytest.raises(ReadUnavailable, match="not resumed"):
             await cluster[wrong].service.mirrors.resume(BOB, "copy")
+
+
+def test_the_access_log_and_a_restore_do_not_call_a_mirror_a_webhook():
+    record = {"kind": "hook", "format": "mirror", "url": WEB, "repos": ["bob/web"]}
+    assert next(words(None, record)) == "added a push mirror"
+    assert list(omissions({"hook:copy": record}, {}, (), accounts=True)) == ["push mirror copy"]
 
 
 @simulated
