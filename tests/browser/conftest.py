@@ -1,12 +1,17 @@
 """This folder's tests share one cluster, one browser and one process, so no test may change data
 that another test reads."""
 
+import json
+import os
 from collections.abc import Iterator
+from contextlib import ExitStack
+from unittest.mock import patch
 
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.browser.chromium import CHROMIUM, MISSING, WAIT_MS, chromium, tab
+from tests.browser.other_host import other_host
 from tests.browser.scene import Scene, arrange
 from tests.support.cluster.lab import lab
 
@@ -17,8 +22,11 @@ expect.set_options(timeout=WAIT_MS / 2)
 def scene(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Scene]:
     if not CHROMIUM:
         pytest.skip(MISSING)
-    with lab(access="tokens") as cluster:
-        yield arrange(cluster, tmp_path_factory.mktemp("scene"))
+    with ExitStack() as stack:
+        host = stack.enter_context(other_host())
+        with patch.dict(os.environ, GITQUORUM_MIRROR_TARGETS=json.dumps([host.url])):
+            cluster = stack.enter_context(lab(access="tokens"))
+        yield arrange(cluster, host, tmp_path_factory.mktemp("scene"))
 
 
 @pytest.fixture(scope="package")

@@ -3,16 +3,22 @@ content."""
 
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Any
 
 from node.client.rest import request
+from node.protocol.model.ids import ZERO_OID
+from tests.browser.other_host import MAIN, OtherHost
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.people import History, Person, edit
+from tests.support.waiting import wait
 
 SCRIPT = "<img src=x onerror=alert(1)>\"'><script>alert(2)<script>"
 BIDI = "access\u202e\u2066txt.exe"
 LONG = "W" * 200
 HOSTILE = f"{'m' * 64}/{'W' * 64}"
 HOSTILE_BRANCH = f"<script>alert(3)</script>\u202e{'W' * 120}"
+
+MIRRORS = "/-/push-mirrors"
 
 CODE = "".join(
     f'def step_{number}(text):\n    # One step.\n    return text + "{number}"\n\n'
@@ -84,7 +90,7 @@ class Scene:
         return self.cluster.node(1).url
 
 
-def arrange(cluster: Lab, folder: Path) -> Scene:
+def arrange(cluster: Lab, host: OtherHost, folder: Path) -> Scene:
     ada = Person.add(cluster, "ada", admin=True)
     mallory = Person.add(cluster, HOSTILE.partition("/")[0])
     for name in ("ada/web", "ada/empty", "ada/old", HOSTILE):
@@ -112,6 +118,7 @@ def arrange(cluster: Lab, folder: Path) -> Scene:
     ).ok
     edit(cluster, {"acme/shop": {"internal": True, "archived": True}})
     hostile_push = mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction
+    _add_mirrors(cluster, host)
     return Scene(cluster, ada, ada.cookie(), push, hostile_push)
 
 
@@ -137,6 +144,36 @@ def _publish(cluster: Lab) -> None:
         {"tag_name": "v1.0", "name": "The first release", "body": "## Features\n- A shopping cart"},
     )
     post(f"releases/{release['id']}/assets?name=web.tar.gz", {"any": "content"})
+
+
+def _add_mirrors(cluster: Lab, host: OtherHost) -> None:
+    """Adds a push mirror in each state, and waits until all have reached it."""
+
+    def send(method: str, path: str, body: dict[str, Any] | None = None) -> dict[str, Any]:
+        answer = request(cluster.node(1).url, method, path, body=body, timeout_s=60)
+        assert answer.ok, answer
+        return answer.body
+
+    def add(name: str, repository: str, path: str, main: str) -> None:
+        host.mains[path] = main
+        wish = {"name": name, "url": host.url + path, "repos": [repository], "refs": [MAIN]}
+        send("POST", MIRRORS, wish | {"token": "secret"})
+
+    def has_settled() -> bool:
+        return all(
+            each["state"] == "current" or each["problems"]
+            for each in send("GET", MIRRORS)["mirrors"]
+        )
+
+    ours = {each["name"]: each["oid"] for each in send("GET", "/repos/ada/web/refs")["refs"]}
+    host.reason = f"{SCRIPT} {BIDI} {LONG}"
+    add("github", "ada/web", "/acme/web.git", ours[MAIN])
+    add("gitlab", "ada/web", "/shop/web.git", "1" * 40)
+    add("w" * 64, HOSTILE.lower(), f"/{LONG}.git", ZERO_OID)
+    revoked = {"name": "old-server", "url": f"{host.url}/{{name}}.git", "repos": ["ada/*"]}
+    send("POST", MIRRORS, revoked | {"token": "revoked"})
+    edit(cluster, {"hook:imported": send("GET", "/access")["records"]["hook:github"]})
+    wait(has_settled, 60, "every mirror is current or has a problem", 0.5)
 
 
 def _ordinary() -> History:

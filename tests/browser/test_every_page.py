@@ -213,6 +213,21 @@ def test_state_column_of_the_settings_page_is_wide_enough(
     assert not tabs[0].evaluate(SQUEEZED)
 
 
+def test_push_mirrors_show_their_states_and_an_accessible_form(
+    tabs: tuple[Page, Page], scene: Scene
+) -> None:
+    page = tabs[0]
+    visit(page, scene, VISITS["settings"])
+    for says in ("✓ current", "somebody else has changed", "is paused", "refuses the token"):
+        assert says in page.inner_text(".mirrors")
+    page.get_by_text("Add a push mirror").click()
+    examine(page)
+    visit(page, scene, VISITS["hostile settings"])
+    assert SCRIPT in page.inner_text(".mirrors")
+    visit(page, scene, RequestLogEntry("/-/admin/log?record=hook:github", "added a push mirror"))
+    assert "hook" not in page.inner_text(".log")
+
+
 def test_form_responses_are_accessible(tabs: tuple[Page, Page], scene: Scene) -> None:
     """Checks the pages that show an error, a new token and a confirmation."""
     page = tabs[0]
