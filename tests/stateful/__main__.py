@@ -114,6 +114,7 @@ def _test(reports, options):
     try:
         for report in _turns(reports.values(), options):
             _explore(report, options)
+            _print_progress(report, time.perf_counter() - began_at)
     except Exception as error:
         _print_failure(report, error, report.trace[-40:])
         return 1
@@ -187,6 +188,15 @@ def _find_failure(fix, options):
         return False
     _print(f"without {fix.name}, no step fails")
     return True
+
+
+def _print_progress(report, elapsed_s):
+    subject = next(name for name, each in SUBJECTS.items() if each is report.subject)
+    missing = ", ".join(report.missing) or "nothing"
+    sys.stderr.write(
+        f"{elapsed_s:.0f} s: scenario {report.scenarios} of {subject} has ended, "
+        f"after {report.counts['(steps)']:,} steps in all; still missing: {missing}\n"
+    )
 
 
 def _print_failure(report, error, trace):

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import tempfile
 import time
+from collections.abc import Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +34,7 @@ SETTLE_S = 3.0
 class Answer:
     status: int
     body: bytes
+    headers: Mapping[str, str]
 
     @property
     def ok(self):
@@ -68,6 +70,7 @@ class Cluster(Deployment):
         self.folder = simulation.home.folder.parent
         """The folder that holds the cluster's own folder and the backups."""
         self.bucket = bucket
+        self.other_host = simulation.other_host
         self.encrypted = set()
         """The folders and buckets whose commands get the secret."""
         self.stopped = self.skewed = ""
@@ -99,8 +102,8 @@ class Cluster(Deployment):
             **(headers or {}),
         }
         sent = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        status, _, received = self.request(self._nodes[node], method, path, sent, headers)
-        answer = Answer(status, received)
+        status, fields, received = self.request(self._nodes[node], method, path, sent, headers)
+        answer = Answer(status, received, fields)
         if method != "GET" and not path.endswith("git-upload-pack"):
             shown = "" if isinstance(body, bytes) else (sent or b"")[:120].decode()
             self.record(f"{node}: {method} {path} {shown} -> {status if answer.ok else answer}")

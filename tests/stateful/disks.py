@@ -1,5 +1,5 @@
-"""Extends the simulation of ``tests/longruns/accidents`` with the real journal and real git
-storage.
+"""Extends the simulation of ``tests/longruns/accidents`` with the real journal, real git storage,
+the web UI and push mirrors.
 
 Simulated time must stand still while a node works. So every job for a thread or a worker process
 runs on the event loop, and the loop waits for git's processes before it advances the time. A busy
@@ -16,7 +16,9 @@ from queue import Empty
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from api.app import create_app
 from api.github.request import rest_workers
+from api.web.app import Web
 from node import serve
 from node.command.local.home import Home
 from node.command.schedule.job import perform
@@ -34,8 +36,11 @@ from node.workers import git, pool, worker
 from node.workers.backups import BackupProcesses
 from node.workers.budget import Budget
 from node.workers.jobs import Limits
+from tests.longruns.accidents import machine as machines
+from tests.longruns.accidents import simulation as simulations
 from tests.longruns.accidents.machine import Machine, serving
 from tests.longruns.accidents.simulation import SerialLoop, Simulation
+from tests.stateful.other_host import OtherHost
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process import runtime
 
@@ -52,6 +57,7 @@ class DiskSimulation(Simulation):
         super().__init__(home, DiskMachine, _GitLoop())
         self.clocks = {}
         """The clock of each machine. A wrong clock stays wrong when its node restarts."""
+        self.other_host = OtherHost()
         self.backup_jobs = []
         """The scheduled backups that nodes have begun, each with its node's folder and result."""
         self.runs_backups = False
@@ -65,6 +71,8 @@ class DiskSimulation(Simulation):
             threads: {"ThreadPoolExecutor": _InlineExecutor},
             group_commit: {"Thread": _JournalWriter},
             memory.MemoryWatch: {"add": lambda *_: None},
+            machines: {"unused_edges": lambda: self.other_host.edges_of(serving.get())},
+            simulations: {"create_app": _app_with_pages},
             pool.Workers: {"_run_in_process": _run_job},
         }
         with (
@@ -208,6 +216,10 @@ class _JournalWriter:
         commits = self._commits
         if not commits._closing and (self._woken or commits._writes or commits._deferred):
             commits._transaction(commits._gather())
+
+
+def _app_with_pages(service, config, **parts):
+    return create_app(service, config, web=Web(service, config, parts["rest_workers"]), **parts)
 
 
 async def _run_job(workers, job, *_):

@@ -1,8 +1,10 @@
 """The bug fixes that ``--without`` can remove: those of stored data, and those in
 ``rights/fixes.py``."""
 
+from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch
+from node.service.admin.mirror_rollbacks import MirrorRollbacks
 from node.service.repositories import sweeps
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
@@ -10,6 +12,10 @@ from tests.stateful.rights import fixes as of_rights
 
 def _fix(name, rule, removes, *patches):
     return Mutation(name, "L5", removes, patches, scenario=rule)
+
+
+def _of_mirrors(name, rule, removes, *patches):
+    return Mutation(name, "docs/reference/mirrors.md", removes, patches, scenario=rule)
 
 
 _FIXES = (
@@ -37,6 +43,24 @@ _FIXES = (
         "A branch that a tool keeps never becomes the default.",
         (replaced(default_branch, "_is_kept_by_tool", lambda branch: False),),
         scenario="push_a_tools_branch_first",
+    ),
+    _of_mirrors(
+        "mirror-foreign",
+        "move_a_ref_at_the_target",
+        "A mirror overwrites only the values that it may have written.",
+        rewritten(delivery.MirrorDelivery, "_find_fast_forwards", ("if loses_nothing", "if True")),
+    ),
+    _of_mirrors(
+        "mirror-rollback",
+        "roll_back_a_mirrored_push",
+        "A rollback pauses all mirrors.",
+        replaced(MirrorRollbacks, "_is_new_rollback", lambda *_: False),
+    ),
+    _of_mirrors(
+        "mirror-restored",
+        "restore_a_mirrored_repository",
+        "A mirror pauses for a restored repository.",
+        rewritten(delivery, "_check_complete", ("if span.restored:", "if False:")),
     ),
 )
 FIXES = {fix.name: fix for fix in _FIXES} | of_rights.FIXES

@@ -6,12 +6,15 @@ from unittest.mock import patch
 
 HOOK_ORIGIN = "https://ci.example.org"
 """The simulation delivers events in memory."""
+MIRROR_ORIGIN = "https://other.example.org"
+"""``other_host.py`` answers in memory."""
 ISSUER = {"name": "corp", "url": "http://127.0.0.1:1", "audience": "gitquorum"}
 """The issuer is never contacted: the nodes get its keys from ``rights/issuer.py``."""
 SETTINGS = {
     "issuers": (ISSUER,),
     "client_requests_per_s": 0,
     "hook_targets": (HOOK_ORIGIN,),
+    "mirror_targets": (MIRROR_ORIGIN,),
     "join_packs": 48,
     "outage_wait_s": 4,  # simulated clients give up after 10 s
 }

@@ -95,7 +95,7 @@ class Trashed:
     """When all nodes first ran with right clocks after the deletion.
     The retention period starts then at the latest."""
     hooks: dict[str, dict[str, Any]] = field(default_factory=dict)
-    """The webhooks that resume if the repository is undeleted."""
+    """The webhooks and push mirrors that resume if the repository is undeleted."""
 
 
 @dataclass
@@ -117,6 +117,9 @@ class Model:
     """The deleted repositories by ID."""
     trash_days: int = 7
     hooks: dict[str, dict[str, Any]] = field(default_factory=dict)
+    """The webhooks and push mirrors by name."""
+    replaced: set[tuple[str, str]] = field(default_factory=set)
+    """Each ref with the values that pushes have replaced. A push mirror may replace them too."""
     logins: set[str] = field(default_factory=set)
     """The subjects that are linked to the admin's account."""
     unfinished: dict[str, Repository] = field(default_factory=dict)

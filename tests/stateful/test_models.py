@@ -43,6 +43,29 @@ def test_the_same_steps_give_the_same_trace():
 
 
 @pytest.mark.long
+def test_a_push_mirror_outlasts_faults_and_the_loss_of_the_cluster():
+    steps = (
+        "add_mirror:1",
+        "stop_node:1",
+        "overwrite_at_the_target:1",
+        "skew_clock:1",
+        "resume_mirror:1",
+        "back_up:1",
+        "remove_mirror:1",
+        "restore:1",
+        "replace_a_mirrors_token:1",
+        "lose_all_disks:1",
+        "resume_mirror:2",
+        "undelete:1",
+        "write_to_a_mirrored_repository:2",
+    )
+    trace = run("--replay", *steps)
+    _, _, after_loss = trace.partition("--- resume_mirror:2")
+    assert "/resume  -> 200" in after_loss
+    assert "/overwrite " in trace
+
+
+@pytest.mark.long
 @pytest.mark.parametrize("fix", FIXES)
 def test_a_step_fails_when_a_bug_fix_is_removed(fix):
     run("--without", fix)

@@ -55,6 +55,8 @@ def of_cluster(records, repositories):
 
 
 def _of_record(name, record, present):
+    if name.startswith("hook:"):  # ``rules/mirrors.py`` checks these records
+        return
     if "kind" in record:
         yield record["kind"], name
     yield from ((flag, name) for flag in (*_FLAGS, "public", "internal") if record.get(flag))

@@ -2,7 +2,7 @@
 ``Mutation.scenario`` is the rule that does."""
 
 from api.rest import access as access_routes
-from node.access import log, protect
+from node.access import hook_listing, log, protect
 from node.access.departure.survey import Survey
 from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
@@ -279,6 +279,12 @@ _FIXES = (
         "hand_over_a_rule",
         "A hand-over to a former name says that the account was renamed.",
         rewritten(Departures, "_survey", ("access.present_owner(successor)", "successor")),
+    ),
+    _fix(
+        "mirror-hidden",
+        "manage_a_mirror",
+        "Only the admins of its repositories see a mirror.",
+        replaced(hook_listing, "visible", lambda access, who, name, hook: hook),
     ),
 )
 FIXES = {fix.name: fix for fix in _FIXES}

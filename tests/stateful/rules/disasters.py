@@ -28,10 +28,7 @@ def roll_back(s):
             s.attempt(s.pick((repositories.create_repository, repositories.rename)))
     if s.chance(0.9):
         backups.back_up(s)
-    with s.cluster.shut_down():
-        s.cluster.copy_folder(s.cluster.folder / "cold", s.cluster.home.folder)
-    _replace_model(s, deepcopy(s.backups.cold_copy))
-    s.check()
+    put_back_cold_copy(s)
     for action in s.rng.sample((back_up_and_keep_one, restore_after_loss), 2):
         s.write_randomly(s.pick((0, 6)))
         s.attempt(action)
@@ -46,6 +43,7 @@ def lose_all_disks(s):
         raise NoEffect
     last_of_original = max(s.backups.saved)
     s.cluster.found_again()
+    _pause_mirrors(s)
     _replace_model(s, Model())
     if s.chance(0.5):
         back_up_and_keep_one(s)
@@ -56,6 +54,19 @@ def lose_all_disks(s):
     require(not s.cluster.operate("take-over").code, "the takeover has failed")
     require(not _awaits_takeover(s), "the cluster still waits after the takeover")
     s.backups = Backups(s.backups.folder + 1, s.backups.store)
+
+
+def put_back_cold_copy(s):
+    with s.cluster.shut_down():
+        s.cluster.copy_folder(s.cluster.folder / "cold", s.cluster.home.folder)
+        _pause_mirrors(s)
+    _replace_model(s, deepcopy(s.backups.cold_copy))
+    s.check()
+
+
+def _pause_mirrors(s):
+    s.cluster.other_host.check(s.model.replaced)
+    s.cluster.other_host.running.clear()
 
 
 def _awaits_takeover(s):

@@ -13,7 +13,7 @@ COMMIT_BYTES = 300
 
 
 @rule(4, writes=True)
-def push_commit(s, *, is_large=False, main=False):
+def push_commit(s, *, is_large=False, main=False, may_be_stale=True):
     name, repository = s.repository()
     ref = s.pick(BRANCHES) if repository.refs and not main else repository.head
     return _push_onto(
@@ -22,6 +22,7 @@ def push_commit(s, *, is_large=False, main=False):
         ref,
         repository.refs.get(ref) or repository.refs.get(repository.head),
         is_large=is_large,
+        may_be_stale=may_be_stale,
     )
 
 
@@ -70,7 +71,7 @@ def with_commits(s):
     return s.repository()
 
 
-def _push_onto(s, name, ref, parent, *, is_large):
+def _push_onto(s, name, ref, parent, *, is_large, may_be_stale=True):
     content = s.rng.randbytes(s.pick((40, 2000, 20_000)))
     commit = Commit(
         next(s.numbers), parent, content, is_large, prefix="aa" if s.chance(0.9) else ""
@@ -78,7 +79,7 @@ def _push_onto(s, name, ref, parent, *, is_large):
     if is_large:
         kind = {"Content-Type": "application/octet-stream"}
         s.write(name, "PUT", _large_file_path(name, commit), content, kind, size_bytes=len(content))
-    push(s, name, ref, commit, commit.objects, invalid=s.chance(0.03))
+    push(s, name, ref, commit, commit.objects, invalid=may_be_stale and s.chance(0.03))
     return commit
 
 
@@ -100,6 +101,7 @@ def push(s, name, ref, new, objects=(), *, invalid=False, forbidden=False):
     s.cluster.record(f"{ref}: {old} -> {new}")
     if old:
         repository.unreferenced[old.commit] = time.time()
+        s.model.replaced.add((ref, old.oid))
     if new:
         repository.refs[ref] = new
     else:

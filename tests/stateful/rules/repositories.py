@@ -40,12 +40,12 @@ def fork(s):
 
 
 @rule(2)
-def rename(s):
+def rename(s, new=None, **options):
     old, repository = s.repository()
-    new = s.pick(NAMES)
+    new = new or s.pick(NAMES)
     if old == new:
         raise NoEffect
-    answer = s.send("POST", f"/repos/{old}/rename", {"to": new})
+    answer = s.send("POST", f"/repos/{old}/rename", {"to": new, **options})
     require(
         answer.status == (409 if _is_taken(s, new) else 200),
         f"renaming {old} to {new} is answered with {answer}",
@@ -126,7 +126,7 @@ def set_retention(s):
 
 
 def _give_up(s, name):
-    """Removes a repository and its webhooks from the model, and returns those.
+    """Removes a repository and its hooks from the model, and returns those.
     Its user no longer wants its lost writes."""
     writes = s.model.live.pop(name).writes
     for saved in (

@@ -174,14 +174,29 @@ def _restore(s, arguments):
             repository.settings = records.get(name, {})
             repository.set_at = dict.fromkeys(LEFT_OUT_AS, time.time())
     if "--only" not in arguments:
-        for name, hook in s.backups.saved[report["number"]].hooks.items():
-            told = any(each.partition(":")[0] == f"webhook {name}" for each in report["left_out"])
-            require(name in hooks or told, f"the webhook {name} is left out silently")
-            if hooks.get(name) == hook:
-                model.hooks[name] = deepcopy(hook)
+        _follow_hooks(s, hooks, report, overwrites="--accounts" in arguments)
         logins.check_restored(s, s.backups.saved[report["number"]], report["left_out"])
     backups.note_recovered(s)
     return result
+
+
+def _follow_hooks(s, shown, report, *, overwrites):
+    """A restore brings each saved hook back, or lists it.
+    If it ``overwrites`` the record of a push mirror, that mirror may pause."""
+    saved = s.backups.saved[report["number"]]
+    live = {repository.number: name for name, repository in s.model.live.items()}
+    present = {name: live.get(repository.number, name) for name, repository in saved.live.items()}
+    for name, hook in saved.hooks.items():
+        what = f"{'push mirror' if settings.is_mirror(hook) else 'webhook'} {name}"
+        told = any(each.partition(":")[0] == what for each in report["left_out"])
+        require(name in shown or told, f"the {what} is left out silently")
+        renamed = hook | {"repos": [present.get(each, each) for each in hook["repos"]]}
+        if shown.get(name) not in (hook, renamed):
+            continue
+        s.model.hooks[name] = shown[name]
+        may_pause = overwrites and settings.is_mirror(hook)
+        if may_pause and settings.is_paused(s.read(f"{settings.MIRRORS}/{name}")):
+            s.cluster.other_host.running.discard(name)
 
 
 def _original_of(s, name, arguments, report):

@@ -7,6 +7,7 @@ from tests.stateful.rules import cluster_check, refs, rule
 from tests.stateful.scenario import require_equal
 
 HOOKS = ("ci", "chat")
+MIRRORS = "/-/push-mirrors"
 RULES = {"refs/heads/stable": {"statuses": ["build"]}}
 _VALUES = {
     "about": ("A project", "説明"),
@@ -59,9 +60,9 @@ def add_hook(s):
 
 @rule(1)
 def remove_hook(s):
-    if not s.model.hooks:
+    if s.model.hooks.keys().isdisjoint(HOOKS):
         s.attempt(add_hook)
-    name = s.pick(s.model.hooks)
+    name = s.pick(name for name in HOOKS if name in s.model.hooks)
     s.must("DELETE", f"/hooks/{name}")
     del s.model.hooks[name]
 
@@ -87,20 +88,32 @@ def set_setting(s, name, key, value):
 
 
 def shown_settings(s):
-    """Returns the settings of each repository, and the webhooks whose repositories are not
-    deleted."""
+    """Returns the settings of each repository, and the webhooks and push mirrors whose repositories
+    are not deleted."""
     records = s.read("/access")["records"]
     hooks = {
-        key[5:]: {"url": each["url"], "repos": each["repos"]}
+        key[5:]: {
+            field: each[field] for field in ("url", "repos", "refs", "format") if field in each
+        }
         for key, each in records.items()
         if each.get("repos")
     }
     return records, hooks
 
 
+def is_mirror(hook):
+    return hook.get("format") == "mirror"
+
+
+def is_paused(shown):
+    """Whether a mirror's state says that all of it waits for an admin."""
+    codes = (each["code"] for each in shown["problems"] if not each["repository"])
+    return any(code in ("paused", "held") for code in codes)
+
+
 @cluster_check
 def check_settings(s):
     records, hooks = shown_settings(s)
-    require_equal(hooks, s.model.hooks, "webhooks")
+    require_equal(hooks, s.model.hooks, "hooks")
     for name, repository in s.model.live.items():
         require_equal(records.get(name, {}), repository.settings, f"the settings of {name}")
