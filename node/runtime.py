@@ -974,7 +974,7 @@ def _client_service(
         ),
         access_log=AccessLogReader(journal, replicas, reads),
         hooks=hooks,
-        mirrors=MirrorService(cluster.peers, journal.levels, access, hooks, placement.hooks),
+        mirrors=MirrorService(cluster, journal.levels, access, hooks, placement.hooks),
         backups=admin.backups,
         overview=NodeOverview(
             env=env,

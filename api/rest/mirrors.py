@@ -188,7 +188,7 @@ class MirrorRoutes:
         return changed_answer(await self._service.mirrors.remove(by(request), mirror))
 
     async def set_token(self, request: Request, mirror: MirrorPath) -> Response:
-        """Replace a push mirror's token."""
+        """Replace a push mirror's token, unless the targets refuse the new one."""
         wish = await read_json(request, _TokenBody, self._config)
         outcome = await self._service.mirrors.set_token(by(request), mirror, wish.token)
         return changed_answer(outcome)

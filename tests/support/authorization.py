@@ -57,6 +57,7 @@ PATHS = {
     "{slug}": "busy",
     "{transaction_id}": "tx-9",
     "{hook}": "ci",
+    "{mirror}": "github",
 }
 PATHS |= {"{member}": ME, "{pack}": "pack-0", "{region}": "eu"}
 OK = 0
@@ -138,6 +139,13 @@ TABLE = {
     ("DELETE", "/hooks/{hook}"): ANYBODY,
     ("POST", "/hooks/{hook}/adopt"): ANYBODY,
     ("POST", "/hooks/{hook}/test"): ANYBODY,
+    ("GET", "/-/push-mirrors"): ANYBODY,
+    ("POST", "/-/push-mirrors"): ANYBODY,
+    ("GET", "/-/push-mirrors/{mirror}"): ANYBODY,
+    ("DELETE", "/-/push-mirrors/{mirror}"): ANYBODY,
+    ("PUT", "/-/push-mirrors/{mirror}/token"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
     ("GET", "/-/copies"): ROOTS,
     ("GET", "/-/copies/{owner}/{repo}"): ROOTS,
     ("GET", "/snapshots"): ROOTS,

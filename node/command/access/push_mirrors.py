@@ -24,7 +24,7 @@ from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
 from node.client.wording import counted, some
 from node.client.writes import settled, write
-from node.command.access.hooks import Repos, checked_name, covered
+from node.command.access.hooks import checked_name, covered
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.files import read_first_line
@@ -32,8 +32,8 @@ from node.common.text.printable import printable
 
 PATH = "/-/push-mirrors"
 LIST_COMMAND = "gitquorum push-mirror list"
-ADD_S = 60.0
-"""The node first asks the target, for which it allows 30 s."""
+WRITE_S = 60.0
+"""The node may first ask the target, for which it allows 30 s."""
 WAIT_S = 30.0
 POLL_S = 0.5
 
@@ -46,6 +46,17 @@ Url = Annotated[
             "of each repository's name. mirror_targets in node.toml must list its origin."
         ),
         metavar="URL",
+    ),
+]
+Repos = Annotated[
+    list[str],
+    typer.Option(
+        "--repos",
+        help=(
+            "The repositories to copy: acme/web, 'acme/*' or '*'. You must be their admin. "
+            "Repeatable."
+        ),
+        metavar="PATTERN",
     ),
 ]
 Refs = Annotated[
@@ -72,6 +83,10 @@ def add(
     Create the repositories there first. The command asks for a token of that host which may push,
     or reads it from standard input.
     """
+    if "@" in target.partition("://")[2].partition("/")[0]:
+        raise CommandError(
+            "the URL must not contain a user or a token: pass the token on stdin", Exit.USAGE
+        )
     wish = {
         "name": checked_name(name),
         "url": target,
@@ -79,7 +94,7 @@ def add(
         "refs": list(map(full_pattern, refs or ())),
         "token": _token(),
     }
-    answer = write(url, "POST", PATH, wish, check_with=LIST_COMMAND, timeout_s=ADD_S)
+    answer = write(url, "POST", PATH, wish, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     made = settled(answer, f"the mirror {name} was not added", MirrorMade)
     _follow(url, name, output, f"added {name}, which pushes {' '.join(made['repos'])} to {target}")
 
@@ -201,7 +216,7 @@ def _change(
     url: str, method: str, name: str, part: str, body: dict[str, Any] | None = None
 ) -> None:
     path = f"{PATH}/{checked_name(name)}{part}"
-    answer = write(url, method, path, body, check_with=LIST_COMMAND)
+    answer = write(url, method, path, body, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     settled(answer, f"the mirror {name} was not changed", AccessChanged)
 
 

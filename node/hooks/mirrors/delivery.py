@@ -69,8 +69,7 @@ class MirrorDelivery:
         self._cluster = cluster
         self._replicas = replicas
         self._access = access
-        self._keys = edges.keys
-        self._edges = edges.mirrors
+        self._edges = edges
         self._reader = Reader(env, cluster)
         self._download: Download | None = None
         self._progress = BoundedDict[tuple[str, RepoId, int, int], Progress](REMEMBERED_MAX)
@@ -83,7 +82,7 @@ class MirrorDelivery:
     def encrypted(self, url: str, token: str) -> str:
         """Encrypts a token together with its URL, so that it is useless in a record with another
         URL."""
-        return encrypt_secret(f"{url} {token}", self._keys())
+        return encrypt_secret(f"{url} {token}", self._edges.keys())
 
     def arming(self, since: int) -> str:
         return arming(self._cluster.peers.identity.id, self._access.state.lists, since)
@@ -116,10 +115,10 @@ class MirrorDelivery:
 
     async def probe(self, remote: Remote) -> None:
         """Raises ``MirrorFailed`` unless the target exists, and the token may push to it."""
-        await self._edges.targets.refs(remote, None)
+        await self._edges.mirrors.targets.refs(remote, None)
 
     async def close(self) -> None:
-        await self._edges.targets.close()
+        await self._edges.mirrors.targets.close()
 
     async def deliver(
         self, name: str, mirror: Hook, repository: RepoId, taken: int, version: int
@@ -154,7 +153,7 @@ class MirrorDelivery:
         repository = seen.repository
         remote = self._remote(name, mirror, seen)
         object_format = None if seen.takes_any_format else seen.object_format
-        theirs = await self._edges.targets.refs(remote, object_format)
+        theirs = await self._edges.mirrors.targets.refs(remote, object_format)
         register = await self._read(name, mirror, seen, remote)
         version = register.position.version
 
@@ -181,7 +180,7 @@ class MirrorDelivery:
         await self._find_fast_forwards(register, plan)
 
         check = partial(self._check, name, mirror, repository)
-        writer = Writer(self._edges, register, remote, theirs, check)
+        writer = Writer(self._edges.mirrors, register, remote, theirs, check)
         missing = await writer.send_files(plan.tips, plan.known, progress.missing, self._read_file)
         refused = await writer.send_refs(plan.writes)
         if await self._has_returned(register, [w for w in plan.writes if w.ref not in refused]):
@@ -236,7 +235,9 @@ class MirrorDelivery:
 
     async def _find_fast_forwards(self, register: Register, plan: Plan) -> None:
         for write in plan.if_ancestor:
-            loses_nothing = await self._edges.outgoing.descends(register, write.lease, write.new)
+            loses_nothing = await self._edges.mirrors.outgoing.descends(
+                register, write.lease, write.new
+            )
             (plan.writes if loses_nothing else plan.conflicts).append(write)
 
     async def _has_returned(self, sent: Register, written: Sequence[RefWrite]) -> bool:
@@ -276,7 +277,7 @@ class MirrorDelivery:
         return Remote(name.removeprefix(PREFIX), url, self._token(mirror) or "")
 
     def _token(self, mirror: Hook) -> str | None:
-        url, _, token = (decrypt_secret(mirror.secret, self._keys()) or "").partition(" ")
+        url, _, token = (decrypt_secret(mirror.secret, self._edges.keys()) or "").partition(" ")
         return token if url == mirror.url else None
 
     def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes, None]:

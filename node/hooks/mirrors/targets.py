@@ -67,11 +67,7 @@ class HttpTargets:
         self._session: aiohttp.ClientSession | None = None
 
     async def refs(self, remote: Remote, object_format: ObjectFormat | None) -> Mapping[str, Oid]:
-        url = f"{remote.url.removesuffix('/')}/info/refs?service=git-receive-pack"
-        async with self._request(remote, "GET", url, {}) as (answer, wait):
-            if answer.status != HTTPStatus.OK:
-                raise _refusal(remote, answer)
-            body = await _body(answer, wait, REFS_BYTES_MAX)
+        body = await self._advertisement(remote)
         try:
             found = await offloaded(body, lambda: Advertisement.parse(body))
         except ValueError:
@@ -113,6 +109,18 @@ class HttpTargets:
     async def close(self) -> None:
         if self._session is not None:
             await self._session.close()
+
+    async def _advertisement(self, remote: Remote) -> bytes:
+        url = f"{remote.url.removesuffix('/')}/info/refs?service="
+        async with self._request(remote, "GET", f"{url}git-receive-pack", {}) as (answer, wait):
+            if answer.status == HTTPStatus.OK:
+                return await _body(answer, wait, REFS_BYTES_MAX)
+        if answer.status == HTTPStatus.FORBIDDEN:
+            # Gitea tells only a reader that a repository is missing.
+            async with self._request(remote, "GET", f"{url}git-upload-pack", {}) as (read, _):
+                if read.status == HTTPStatus.NOT_FOUND:
+                    raise _refusal(remote, read)
+        raise _refusal(remote, answer)
 
     async def _post(self, remote: Remote, action: _Action, document: object) -> bytes:
         headers = _LFS_HEADERS | _headers_of(action)

@@ -217,7 +217,7 @@ class HookService:
         self, by: Credential, name: str, edit: Callable[[Hook, Who], Hook], *, mirror: bool = False
     ) -> Outcome | None:
         """Applies ``edit`` to a record, all of which the caller must manage."""
-        _, record, found = await self._find_whole(by, name, mirror=mirror)
+        _, record, found = await self.find_whole(by, name, mirror=mirror)
 
         def wished(access: AccessState, who: Who) -> Changed:
             hook = _same(access, record, found)
@@ -328,7 +328,7 @@ class HookService:
     async def test(self, by: Credential, name: str) -> Reception:
         """Send one ``hook.test`` from this node.
         Raises ``HookAbsent``, ``RecordRefused`` and ``Busy``."""
-        who, record, hook = await self._find_whole(by, name)
+        who, record, hook = await self.find_whole(by, name)
         with self.testing(who):
             return await self._sender.test(record, hook)
 
@@ -388,7 +388,7 @@ class HookService:
             )
         raise HookAbsent(name, mirror=mirror)
 
-    async def _find_whole(
+    async def find_whole(
         self, by: Credential, name: str, *, mirror: bool = False
     ) -> tuple[Who, HookName, Hook]:
         who, record, hook = await self.find(by, name, mirror=mirror)

@@ -9,33 +9,41 @@ from msgspec.structs import replace
 from node.access.hook_rights import Named
 from node.access.hooks import OVERWRITES_MAX, Hook, check_pattern
 from node.access.mirrors import check_token, check_url, url_for
-from node.access.records import RecordRefused
+from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import SELF, Credential, Right
 from node.catalog.restoration import awaits_takeover, held_back
 from node.hooks.backlog import id_of
 from node.hooks.sender import Sender
-from node.peers.peers import Peers
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import LevelStore
 from node.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.features import Feature
 from node.protocol.model.times import UNDECIDED
+from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.hooks import START_DOUBT_MS_MAX, HookService
 from node.service.admin.mirror_states import MirrorReports, MirrorState, MirrorStates
 
 PAGE = 100
 """The number of mirrors in one query to the peers."""
+SAMPLES_MAX = 5
+"""The number of targets with which a new token is tried."""
 
 
 class MirrorService:
     """Manages the mirrors of a cluster. Methods raise what those of ``HookService`` raise."""
 
     def __init__(
-        self, peers: Peers, levels: LevelStore, access: Access, hooks: HookService, sender: Sender
+        self,
+        cluster: ClusterView,
+        levels: LevelStore,
+        access: Access,
+        hooks: HookService,
+        sender: Sender,
     ) -> None:
-        self._peers = peers
+        self._peers = cluster.peers
+        self._catalog = cluster.catalog
         self._levels = levels
         self._access = access
         self._hooks = hooks
@@ -64,15 +72,25 @@ class MirrorService:
             return self._armed(replace(hook, secret=secret, refs=tuple(refs)), 0)
 
         async def probe(hook: Hook) -> None:
-            await self._probe(by, name, hook, token)
+            failures = await self._probe(by, name, hook, token, _named(hook))
+            if failures:
+                raise RecordRefused(str(failures[0]))
 
         return await self._hooks.create(by, name, url, repos, "mirror", completed, probe)
 
     async def set_token(self, by: Credential, name: str, token: str) -> Outcome | None:
+        """Tries the token first, because an idle mirror would not. It is enough that one target
+        accepts it, or that the targets fail for another reason."""
         check_token(token)
+        _, _, found = await self._hooks.find_whole(by, name, mirror=True)
+        self._check_listed(found)
+        samples = [] if awaits_takeover(self._access.state.lists) else self._samples(found)
+        failures = await self._probe(by, name, found, token, samples)
+        for failure in failures if len(failures) == len(samples) else ():
+            if failure.cause in (Cause.TOKEN_REFUSED, Cause.TARGET_UNREACHABLE):
+                raise RecordRefused(str(failure))
 
         def edit(mirror: Hook) -> Hook:
-            self._check_listed(mirror)
             return replace(mirror, secret=self._delivery.encrypted(mirror.url, token))
 
         return await self._change(by, name, edit)
@@ -153,23 +171,38 @@ class MirrorService:
         if refusal := self._delivery.unlisted(mirror):
             raise RecordRefused(str(refusal))
 
-    async def _probe(self, by: Credential, name: str, mirror: Hook, token: str) -> None:
+    async def _probe(
+        self, by: Credential, name: str, mirror: Hook, token: str, repositories: Sequence[str]
+    ) -> list[MirrorFailed]:
+        """Asks the targets of these repositories whether the token may push, and returns the
+        failures."""
         lists = self._access.state.lists
-        names = [each for each in mirror.repos if "/" in check_pattern(each)]
-        remotes = [
-            Remote(name, url_for(mirror, lists.name_of(lists.id_of(each))), token) for each in names
-        ]
-        who = await self._access.require(by, Right.ADMIN, SELF)
-        with self._hooks.testing(who):
-            results = await asyncio.gather(
-                *map(self._delivery.probe, remotes), return_exceptions=True
-            )
-        for remote, result in zip(remotes, results, strict=True):
-            if isinstance(result, MirrorFailed) and result.cause is Cause.TOKEN_REFUSED:
-                raise RecordRefused(
-                    f"the target {remote.url} refuses the token: create one there that may push"
-                )
-            if isinstance(result, MirrorFailed):
-                raise RecordRefused(str(result))
-            if result is not None:
-                raise result
+        urls = (url_for(mirror, lists.name_of(lists.id_of(each))) for each in repositories)
+
+        async def ask(url: str) -> MirrorFailed | None:
+            try:
+                await self._delivery.probe(Remote(name, url, token))
+            except MirrorFailed as failure:
+                if failure.cause is not Cause.TOKEN_REFUSED:
+                    return failure
+                advice = "create one there that may push"
+                return MirrorFailed(failure.cause, f"the target {url} refuses the token: {advice}")
+            return None
+
+        with self._hooks.testing(await self._access.require(by, Right.ADMIN, SELF)):
+            return list(filter(None, await asyncio.gather(*map(ask, urls))))
+
+    def _samples(self, mirror: Hook) -> list[str]:
+        """Returns a few of the repositories that the mirror covers."""
+        found = _named(mirror)
+        for pattern in mirror.repos if self._catalog.complete else ():
+            if pattern.endswith("*"):
+                prefix = pattern.removesuffix("*")
+                names = (name for name, _ in self._catalog.names(prefix, SAMPLES_MAX))
+                found += (name for name in names if name.startswith(prefix))
+        return [name for name in found if not name.startswith(f"{SYSTEM}/")][:SAMPLES_MAX]
+
+
+def _named(mirror: Hook) -> list[str]:
+    """Returns the repositories that the mirror lists by name."""
+    return [each for each in mirror.repos if "/" in check_pattern(each)]

@@ -110,14 +110,14 @@ class DiskOutgoing:
         settings = _SETTINGS | {"http.extraHeader": header, "http.proxy": proxy}
         extra = {ours: os.environ[name] for name, ours in _CERTIFICATES.items() if os.getenv(name)}
         extra["GIT_DIR"] = git.empty_git_dir(register.object_format)
-        arguments = ["push", "--porcelain", "--no-verify"]
-        arguments += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
-        arguments += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
+        command = ["push", "--porcelain", "--no-verify"]
+        command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
+        command += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
 
         def spawn() -> Spawned:
             folder = self._find(register.name)
             spawned = git.spawn(
-                arguments,
+                command,
                 git.environment(settings, extra | objects_of(folder, None)),
                 folder,
                 nice=NICE,

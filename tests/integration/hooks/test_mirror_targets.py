@@ -77,6 +77,19 @@ async def test_a_wrong_answer_is_never_taken_for_an_empty_repository(hosts, stat
     assert not other.asked
 
 
+@pytest.mark.parametrize(
+    ("status", "cause"), [(404, Cause.TARGET_ABSENT), (200, Cause.TOKEN_REFUSED)]
+)
+async def test_a_forbidden_push_means_a_missing_target_if_a_reader_finds_none(hosts, status, cause):
+    target, _ = hosts
+    target.answer(REFS, 403, b"Push to create is not enabled for users.")
+    target.answer(REFS.replace("receive", "upload"), status, b"")
+    async with client([target.url]) as targets:
+        with pytest.raises(MirrorFailed) as failed:
+            await targets.refs(remote_of(target), None)
+    assert failed.value.cause is cause
+
+
 async def test_large_files_go_only_to_an_allowed_origin_and_without_the_token(hosts):
     target, other = hosts
     with pytest.raises(MirrorFailed, match=f"{other.url}, which mirror_targets lacks"):

@@ -274,6 +274,17 @@ async def test_a_revoked_token_is_tried_rarely_and_a_new_one_at_once():
         await cluster.reaches("current", 3)
 
 
+@pytest.mark.parametrize("pattern", ["bob/web", "bob/*"])
+@simulated
+async def test_an_idle_mirror_keeps_its_token_if_the_target_refuses_the_new_one(pattern):
+    async with MirrorCluster() as cluster:
+        await cluster.mirror(pattern)
+        with pytest.raises(RecordRefused, match="refuses the token"):
+            await cluster.service.mirrors.set_token(BOB, "copy", "mistyped")
+        await cluster.put(MAIN, 1)
+        await cluster.reaches("current")
+
+
 @simulated
 async def test_another_voter_takes_over_and_knows_what_the_first_has_written():
     async with MirrorCluster() as cluster:

@@ -55,6 +55,8 @@ async def test_packages_store_only_the_expected_callbacks_into_other_packages() 
             # Stays within one layer, shared by webhooks and maintenance.
             "IncomingCopies._copy_cursors",
             "Locator._answer",  # the same function answers local and remote queries
+            "Membership._on_losses",
+            "MirrorDelivery._download",  # the service checks a bucket's files while it reads them
             "NodeService._probe",  # calls an adapter
             "Nodes._save",  # calls an adapter
             "Nodes._subscribers",

@@ -43,9 +43,9 @@ def test_an_entry_of_a_record_is_shown_with_the_fields_that_it_stores(shown, sto
     assert set(shown.__annotations__) == set(stored.__struct_fields__)
 
 
-def test_a_record_is_shown_with_the_fields_of_all_kinds_except_its_parts() -> None:
+def test_a_record_is_shown_with_the_fields_of_all_kinds_except_the_internal_ones() -> None:
     stored = {field for kind in get_args(Record) for field in kind.__struct_fields__}
-    assert set(records.ShownRecord.__annotations__) == stored - {"parts"} | {"kind"}
+    assert set(records.ShownRecord.__annotations__) == stored - {"parts", "armed"} | {"kind"}
 
 
 @pytest.mark.parametrize(

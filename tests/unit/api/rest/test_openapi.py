@@ -97,6 +97,13 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("DELETE", "/hooks/{hook}"),
         ("POST", "/hooks/{hook}/adopt"),
         ("POST", "/hooks/{hook}/test"),
+        ("GET", "/-/push-mirrors"),
+        ("POST", "/-/push-mirrors"),
+        ("GET", "/-/push-mirrors/{mirror}"),
+        ("DELETE", "/-/push-mirrors/{mirror}"),
+        ("PUT", "/-/push-mirrors/{mirror}/token"),
+        ("POST", "/-/push-mirrors/{mirror}/overwrite"),
+        ("POST", "/-/push-mirrors/{mirror}/resume"),
         ("GET", f"{one}/access"),
     }
 

@@ -30,7 +30,13 @@ NOT_KEPT = {
     "/problems/{slug}",
 }
 NEEDS_A_DISK = {"/repos/{owner}/{repo}/search", "/repos/{owner}/{repo}/missing-files"}
-PARTS = {"owner": "ada", "repo": "web", "transaction_id": "tx-1", "slug": "busy"}
+PARTS = {
+    "owner": "ada",
+    "repo": "web",
+    "transaction_id": "tx-1",
+    "slug": "busy",
+    "mirror": "github",
+}
 REPO = "/repos/ada/web"
 
 
