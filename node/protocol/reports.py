@@ -26,7 +26,8 @@ class Progress:
     """The number of existing repositories that this node votes on, excluding
     ``gitquorum/access``."""
     outgoing: int = 0
-    """The number of copies that will move away from this node."""
+    """The number of copies that will move away from this node. It includes the repositories from
+    which this node has yet to remove silent voters that no other node replaces."""
     incoming: Mapping[NodeId, int] = field(default_factory=dict)
     """How many copies each node will receive.
     Only a repository's first live voter counts a move, so reports can be added."""

@@ -322,6 +322,10 @@ class Rebalancer:
         rank = live.index(me)
         step = view.step(repository, voters, wanted)
         if step:
+            # Silent voters cannot count their own departure, and here no new voter stands for it.
+            leaving = set(voters.nodes).difference(wanted)
+            only_shrinks = set(wanted) < set(voters.nodes)
+            counts["outgoing"] += rank == 0 and only_shrinks and leaving.isdisjoint(view.live)
             optional = step.urgency is Urgency.BALANCE and len(live) == len(voters.nodes)
             due_at = self._listed_at + rank * (OPTIONAL_STEP_IN_S if optional else STEP_IN_S)
             self._plan(
