@@ -68,7 +68,10 @@ class Exchange:
 
     def check_all_able(self) -> None:
         """Raises ``RecordRefused`` unless all nodes support webhooks.
-        An older node would treat a hook's record as damaged."""
+        An older node would treat a hook's record as damaged. From level 2 on there is none, so a
+        node that is down is no obstacle."""
+        if self._levels.current.allows(Feature.HOOK_FORMATS):
+            return
         missing = sorted(self._peers.others - self.able)
         if missing:
             raise RecordRefused(

@@ -237,8 +237,19 @@ async def test_hooks_deliver_only_to_targets_on_the_allowlist() -> None:
 
 
 @simulated
-async def test_adding_a_hook_requires_hook_support_on_every_node() -> None:
+async def test_a_hook_can_be_added_through_a_node_that_has_never_heard_of_a_dead_one() -> None:
     async with HookCluster() as world:
+        await world[C].crash()
+        await world[A].crash()
+        await world[A].start()
+        await world.settle()
+        await world.hook("bob/*")
+        assert [each.name for each in await world.service.hooks.states(BOB)] == ["ci"]
+
+
+@simulated
+async def test_adding_a_hook_at_level_1_requires_hook_support_on_every_node() -> None:
+    async with HookCluster(level=1) as world:
         await world[C].crash()
         await world.hook("bob/*")  # the crashed node reported its version earlier
         pongs = world[A].runtime.cluster.peers.pongs
