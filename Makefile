@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -96,6 +96,9 @@ test-tx-show: setup ## whether tx show names the cause of slow pushes
 
 test-uploads: setup ## uploads of large files while nodes die and lose disks; ARGS=--bucket
 	$(PY) -m tests.longruns.nemesis.standalone.uploads $(ARGS)
+
+test-mirrors: setup clients gitea ## push mirrors to Gitea and to a second cluster, under faults (micromamba); ARGS=--help
+	PATH="$$PATH:$(CURDIR)/.venv/gitea/bin" $(PY) -m tests.longruns.mirrors $(ARGS)
 
 test-seaweedfs: setup clients .venv/seaweedfs/bin/weed ## git-lfs and backups with a SeaweedFS bucket (micromamba)
 	PATH="$(CURDIR)/.venv/seaweedfs/bin:$$PATH" $(PY) -m tests.longruns.seaweedfs --weed $(CURDIR)/.venv/seaweedfs/bin/weed

@@ -188,6 +188,20 @@ FAULTS = [
         "An unreliable receiver reconstructed {} pushes, and saw no private repository",
         (r'"acknowledged": (\d+)',),
     ),
+    Proof(
+        "mirrors",
+        "Push mirrors lose nothing, and move no ref back",
+        "make test-mirrors",
+        12,
+        "Gitea and a second cluster ended equal after {} pushes and {} kills, with all {} writes "
+        "in order. All {} further cases ended as the manual says",
+        (
+            r"^in all: (\d+) pushes",
+            r"^in all: .* (\d+) kills",
+            r"^in all: .* (\d+) writes",
+            r"^in all: .* (\d+) further cases",
+        ),
+    ),
 ]
 
 STORAGE = [

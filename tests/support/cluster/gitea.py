@@ -1,13 +1,13 @@
-"""Runs Gitea with SQLite, for comparisons and imports.
+"""Runs Gitea with SQLite, for comparisons, imports and push mirrors.
 Gitea refuses to run as root, so under root it runs as ``nobody``."""
 
 import os
+import secrets
 import shutil
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
@@ -35,13 +35,60 @@ LEVEL = Error
 """
 
 
-@dataclass(frozen=True, slots=True)
 class Gitea:
-    url: str
-    ssh_port: int
-    token: str
-    """The token of the account ``bench``."""
-    folder: Path
+    """One server with its files in ``folder``, and the account ``bench``."""
+
+    def __init__(self, program: str, folder: Path, more: str, *, admin: bool) -> None:
+        self.folder = folder
+        self.port, self.ssh_port = free_ports(2)
+        self.url = f"http://127.0.0.1:{self.port}"
+        self.password = secrets.token_hex(16)
+        self._process: subprocess.Popen[str] | None = None
+
+        ini = folder / "app.ini"
+        ini.write_text(INI.format(port=self.port, ssh_port=self.ssh_port, more=more))
+        user = "nobody" if os.getuid() == 0 else ""
+        for path in (folder, ini) if user else ():
+            shutil.chown(path, user)
+        self._command = [program, "--work-path", str(folder), "--config", str(ini)]
+        self._options: dict[str, Any] = {
+            "user": user or None,
+            "cwd": folder,
+            "env": {"HOME": str(folder), "PATH": os.environ["PATH"]},
+            "text": True,
+        }
+        self._run("migrate")
+        self._run(
+            "admin user create --username bench --email bench@example.org "
+            f"--password {self.password} --must-change-password=false --admin={admin}"
+        )
+        made = self._run("admin user generate-access-token --username bench --scopes all --raw")
+        self.token = made.split()[-1]
+
+    def start(self) -> None:
+        self._process = subprocess.Popen(
+            [*self._command, "web"],
+            stdout=subprocess.DEVNULL,
+            start_new_session=True,
+            **self._options,
+        )
+        wait(
+            lambda: connects("127.0.0.1", self.port) and connects("127.0.0.1", self.ssh_port),
+            120,
+            "Gitea listens",
+        )
+
+    def stop(self) -> None:
+        """Gitea first finishes its requests, for up to a minute."""
+        if self._process is not None:
+            self._process.terminate()
+            try:
+                self._process.wait(120)
+            finally:
+                self._process.kill()
+
+    def _run(self, words: str) -> str:
+        return subprocess.check_output([*self._command, *words.split()], **self._options)
 
 
 @contextmanager
@@ -49,37 +96,9 @@ def gitea(program: str, more: str = "", *, admin: bool = False) -> Iterator[Gite
     """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings.
     All other settings have their defaults."""
     with tempfile.TemporaryDirectory() as folder:
-        port, ssh_port = free_ports(2)
-        ini = Path(folder, "app.ini")
-        ini.write_text(INI.format(port=port, ssh_port=ssh_port, more=more))
-        user = "nobody" if os.getuid() == 0 else ""
-        for path in (folder, ini) if user else ():
-            shutil.chown(path, user)
-        command = [program, "--work-path", folder, "--config", str(ini)]
-        environment = {"HOME": folder, "PATH": os.environ["PATH"]}
-        options: dict[str, Any] = {
-            "user": user or None,
-            "cwd": folder,
-            "env": environment,
-            "text": True,
-        }
-        subprocess.check_output([*command, "migrate"], **options)
-        account = (
-            "admin user create --username bench --email bench@example.org --random-password "
-            f"--must-change-password=false --admin={admin}"
-        )
-        subprocess.check_output(command + account.split(), **options)
-        words = "admin user generate-access-token --username bench --scopes all --raw"
-        token = subprocess.check_output(command + words.split(), **options).split()[-1]
-        with subprocess.Popen(
-            [*command, "web"], stdout=subprocess.DEVNULL, start_new_session=True, **options
-        ) as process:
-            try:
-                wait(
-                    lambda: connects("127.0.0.1", port) and connects("127.0.0.1", ssh_port),
-                    120,
-                    "Gitea listens",
-                )
-                yield Gitea(f"http://127.0.0.1:{port}", ssh_port, token, Path(folder))
-            finally:
-                process.terminate()
+        server = Gitea(program, Path(folder), more, admin=admin)
+        try:
+            server.start()
+            yield server
+        finally:
+            server.stop()

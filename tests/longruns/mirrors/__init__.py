@@ -1,0 +1,1 @@
+"""Push mirrors on real nodes, against Gitea and a second cluster."""
