@@ -306,7 +306,7 @@ def _refusal(remote: Remote, answer: aiohttp.ClientResponse) -> MirrorFailed:
             Cause.TARGET_ABSENT,
             f"the target {remote.url} does not exist, or the token may not see it: "
             "create an empty repository of that name there, without a README, "
-            "on that host's page for a new repository",
+            "or rename the one that has the earlier pushes",
         )
     if 300 <= status < 400:
         location = answer.headers.get("Location", "").partition("/info/refs")[0]
