@@ -201,8 +201,8 @@ class MirrorRoutes:
         return changed_answer(outcome)
 
     async def resume(self, request: Request, mirror: MirrorPath) -> Response:
-        """Resume a push mirror after a restore or a rollback. It starts over like a new one, and so
-        overwrites nothing that only the target has."""
+        """Resume a push mirror after a restore or a rollback. It overwrites nothing that only
+        the target has."""
         return changed_answer(await self._service.mirrors.resume(by(request), mirror))
 
 

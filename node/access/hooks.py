@@ -117,7 +117,8 @@ class Hook(
     armed: Annotated[str, msgspec.Meta(max_length=64)] = ""
     """Ties a mirror to one cluster and its history (``mirrors.py``)."""
     overwrite: Annotated[tuple[ConflictId, ...], msgspec.Meta(max_length=OVERWRITES_MAX)] = ()
-    """The conflicts of a mirror whose foreign values an admin has given up."""
+    """The conflicts of a mirror whose foreign values an admin has given up, and the restores of its
+    repositories after which an admin has resumed it."""
 
     def __post_init__(self) -> None:
         if self.is_mirror:

@@ -59,11 +59,14 @@ class MirrorFailed(Exception):
         *,
         retry_after_s: float = 0.0,
         conflicts: Sequence[MirrorConflict] = (),
+        restore: str = "",
     ) -> None:
+        """``restore`` identifies the restore that has paused a repository."""
         super().__init__(message)
         self.cause = cause
         self.retry_after_s = retry_after_s
         self.conflicts = tuple(conflicts)
+        self.restore = restore
 
 
 @dataclass(frozen=True, slots=True)

@@ -1013,6 +1013,8 @@ class MirrorReport:
     problem: str = ""
     problem_age_s: float = 0.0
     conflicts: tuple[MirrorConflict, ...] = ()
+    restore: str = ""
+    """Identifies the restore that has paused the repository."""
 
 
 class HookCursorPage(Struct, frozen=True):

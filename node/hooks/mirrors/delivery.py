@@ -164,7 +164,8 @@ class MirrorDelivery:
         span = await history.span(
             max(start, register.deleted_at_version), version, theirs, progress
         )
-        _check_complete(remote, register, span)
+        permits = Permits(repository, taken, mirror.overwrite)
+        _check_complete(remote, register, span, permits)
 
         is_new = taken <= register.deleted_at_version and not progress.version
         is_first = is_new or span.relabeled or not any(map(history.is_sent, theirs))
@@ -172,7 +173,6 @@ class MirrorDelivery:
         def is_unsent(ref: str) -> bool:
             return is_first or ref in progress.unsent
 
-        permits = Permits(repository, taken, mirror.overwrite)
         planning = partial(
             plan_of, register.refs, theirs, history.is_sent, span, permits, is_unsent
         )
@@ -285,23 +285,26 @@ class MirrorDelivery:
         return as_bytes(self._download(file, 0))
 
 
-def _paused(mirror: str, what: str) -> MirrorFailed:
+def _paused(mirror: str, what: str, restore: str = "") -> MirrorFailed:
     return MirrorFailed(
         Cause.PAUSED,
         f"{what}, and the target may have the only copy of the newest pushes: fetch them "
         f"(docs/run/recovery.md#get-pushes-back-from-a-mirror), then run: "
         f"gitquorum push-mirror resume {mirror}",
+        restore=restore,
     )
 
 
-def _check_complete(remote: Remote, register: Register, span: Span) -> None:
-    if span.restored:
-        raise _paused(remote.mirror, "the repository is paused, because it was restored")
+def _check_complete(remote: Remote, register: Register, span: Span, permits: Permits) -> None:
     if any(RefName(each[:-1]) in register.refs.folders for each in INCOMPLETE_PREFIXES):
         raise MirrorFailed(
             Cause.INCOMPLETE,
-            "the repository is incomplete: if its import was interrupted, run that again",
+            "the repository is incomplete: "
+            "if its import or restore was interrupted, run that again",
         )
+    restore = permits.id_of_restore(span.restored_at)
+    if span.restored_at and restore not in permits.given:
+        raise _paused(remote.mirror, "the repository is paused, because it was restored", restore)
 
 
 def _left_behind(

@@ -56,7 +56,8 @@ class Span:
     """The refs that have at some point had the value which they have at the target."""
     relabeled: bool = False
     """Whether the repository was renamed or undeleted, so that the target may lack any ref."""
-    restored: bool = False
+    restored_at: int = 0
+    """The last version that a restore has written, or 0."""
     has_late_files: bool = False
     """Whether a large file was uploaded after its loss had been accepted."""
 
@@ -96,7 +97,8 @@ class MirrorHistory:
                     span.own.clear()
             span.has_late_files |= is_new and self._adds_lost_files(change)
             for request in change.requests:
-                span.restored |= (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
+                if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
+                    span.restored_at = change.position.version
                 for update in request.updates:
                     if self.is_sent(update.ref) and (is_new or update.ref in progress.left):
                         span.before.setdefault(update.ref, update.old)

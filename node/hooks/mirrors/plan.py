@@ -34,7 +34,8 @@ class Plan:
 
 @dataclass(frozen=True, slots=True)
 class Permits:
-    """The conflicts that an admin has said to overwrite."""
+    """The conflicts that an admin has said to overwrite, and the restores after which an admin has
+    said to resume."""
 
     repository: RepoId
     cursor: int
@@ -44,6 +45,9 @@ class Permits:
         """Identifies a conflict by its foreign value and by the cursor. The cursor stands still
         while a conflict lasts, so a permit never applies to a later conflict."""
         return digest_of(self.repository, str(self.cursor), conflict.ref, conflict.lease)[:20]
+
+    def id_of_restore(self, version: int) -> str:
+        return digest_of(self.repository, "restored", str(version))[:20]
 
 
 def plan_of(

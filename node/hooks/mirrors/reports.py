@@ -47,4 +47,5 @@ def reports_of(backlogs: Sequence[Backlog], now: float) -> Iterator[MirrorReport
                 problem=str(failure),
                 problem_age_s=now - failed_at,
                 conflicts=conflicts,
+                restore=failure.restore,
             )

@@ -28,6 +28,7 @@ class MirrorProblem:
     code: str
     text: str
     conflicts: Sequence[MirrorConflict] = ()
+    restore: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,7 +87,9 @@ class MirrorReports:
                 failures[repository] = report
 
         problems = [
-            MirrorProblem(access.lists.name_of(key), each.cause, each.problem, each.conflicts)
+            MirrorProblem(
+                access.lists.name_of(key), each.cause, each.problem, each.conflicts, each.restore
+            )
             for key, each in sorted(failures.items())
         ]
         return MirrorState(

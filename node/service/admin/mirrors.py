@@ -97,19 +97,17 @@ class MirrorService:
 
     async def overwrite(self, by: Credential, name: str, ids: Sequence[str]) -> Outcome | None:
         """Lets the mirror discard the foreign values of these conflicts."""
-
-        def edit(mirror: Hook) -> Hook:
-            permits = tuple(dict.fromkeys((*mirror.overwrite, *ids)))
-            return replace(mirror, overwrite=permits[-OVERWRITES_MAX:])
-
-        return await self._change(by, name, edit)
+        return await self._change(by, name, lambda mirror: _with_permits(mirror, ids))
 
     async def resume(self, by: Credential, name: str) -> Outcome | None:
-        """Starts the mirror over, as if it had just been added. A restore reuses version numbers,
-        so the old cursors must not count."""
+        """Resumes the repositories that a restore has paused. A mirror that is paused as a whole
+        starts over, because its cursors may count versions that have been reused."""
+        restores = [each.restore for each in (await self.state(by, name)).problems if each.restore]
 
         def edit(mirror: Hook) -> Hook:
             self._check_usable(mirror)
+            if mirror.armed == self._delivery.arming(mirror.since):
+                return _with_permits(mirror, restores)
             if self._peers.clock.bounds().doubt_ms > START_DOUBT_MS_MAX:
                 raise ReadUnavailable(
                     f"{UNDECIDED}, so the mirror was not resumed: try again, or use another node"
@@ -201,6 +199,11 @@ class MirrorService:
                 names = (name for name, _ in self._catalog.names(prefix, SAMPLES_MAX))
                 found += (name for name in names if name.startswith(prefix))
         return [name for name in found if not name.startswith(f"{SYSTEM}/")][:SAMPLES_MAX]
+
+
+def _with_permits(mirror: Hook, ids: Sequence[str]) -> Hook:
+    permits = tuple(dict.fromkeys((*mirror.overwrite, *ids)))
+    return replace(mirror, overwrite=permits[-OVERWRITES_MAX:])
 
 
 def _named(mirror: Hook) -> list[str]:

@@ -208,7 +208,7 @@ def sha256(world: World) -> str:
     there.cli(f"repo delete {name} --permanent --yes")
     there.cli(f"repo create {name} --object-format sha1")
     project.push()
-    here.await_problem("target-unsuitable", "create it again with the format sha256")
+    here.await_problem("refs-refused", "the repository has the object format sha1")
     there.cli(f"repo delete {name} --permanent --yes")
     there.cli(f"repo create {name} --object-format sha256")
     project.assert_equal(there)

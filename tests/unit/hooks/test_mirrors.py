@@ -12,7 +12,7 @@ from node.catalog.restoration import Restoration
 from node.common.text.access_records import words
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.ids import ZERO_OID, RefName
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RepositoryName
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.lost_disks import FIVE
@@ -443,6 +443,7 @@ async def test_a_mirror_is_not_resumed_while_the_clocks_disagree():
     """A start in the future would hide every restore until then."""
     async with MirrorCluster() as cluster:
         await cluster.mirrored(main=1)
+        await cluster.edit({"hook:copy": {"armed": ""}})
         wrong, _, stopped = cluster.nodes
         await cluster[stopped].crash()
         await cluster[wrong].crash()
@@ -451,6 +452,27 @@ async def test_a_mirror_is_not_resumed_while_the_clocks_disagree():
         await asyncio.sleep(10)
         with pytest.raises(ReadUnavailable, match="not resumed"):
             await cluster[wrong].service.mirrors.resume(BOB, "copy")
+
+
+@simulated
+async def test_a_restored_repository_is_resumed_whatever_time_the_restore_has():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror("bob/*")
+        await cluster.reaches("current")
+        for number in (1, 2):
+            command = Command(RefName(MAIN), oid(number - 1), oid(number))
+            name = RepositoryName.parse("bob/web")
+            for box in cluster.boxes.values():
+                box.clock.ahead_ms = 86_400_000
+            key = f"{RESTORED_PUSH_KEY_PREFIX}{number}"
+            await push_to(cluster.service, name, [command], by=ADA, key=key)
+            for box in cluster.boxes.values():
+                box.clock.ahead_ms = 0
+            await cluster.reaches("paused")
+            assert cluster.theirs.get(MAIN) != oid(number)
+            await cluster.service.mirrors.resume(BOB, "copy")
+            await cluster.reaches("current")
+            assert cluster.theirs[MAIN] == oid(number)
 
 
 def test_the_access_log_and_a_restore_do_not_call_a_mirror_a_webhook():
