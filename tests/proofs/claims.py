@@ -1,5 +1,5 @@
 """The claims, in the order of the page.
-The sizes are chosen so that all proofs take under two hours on two cores."""
+The sizes are chosen so that all proofs take about three hours on two cores."""
 
 from tests.proofs.proof import Proof
 
