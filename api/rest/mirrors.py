@@ -38,18 +38,19 @@ Repository = Annotated[
     str,
     Query(max_length=200, description="Only the mirrors that cover this repository, on one page."),
 ]
+_Token = Annotated[str, msgspec.Meta(max_length=TOKEN_BYTES_MAX)]
 
 
 class _MirrorBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     name: str
     url: str
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
-    token: str
+    token: _Token
     refs: Annotated[tuple[str, ...], msgspec.Meta(max_length=LIMIT_PATTERNS_MAX)] = ()
 
 
 class _TokenBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
-    token: str
+    token: _Token
 
 
 class _OverwriteBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):

@@ -104,7 +104,10 @@ def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
     last errors."""
     found = sorted(listed(url, repository), key=lambda each: each["name"])
     if not found:
-        output.result(found, f"you administer no push mirrors{repository and f' of {repository}'}")
+        output.result(
+            found,
+            "you administer no such push mirrors" if repository else "you have no push mirrors",
+        )
         return
     rows = [(each["name"], each["url"], covered(each), each["by"], _state(each)) for each in found]
     errors = [

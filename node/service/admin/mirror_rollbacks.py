@@ -30,6 +30,7 @@ from node.service.access.authorizer import Access
 from node.service.admin.lists import ListWriter
 
 ROUND_S = 5.0
+"""How soon the stamp follows a new level or incarnation."""
 RETRY_S = 1.0
 
 log = structlog.get_logger()

@@ -47,7 +47,7 @@ repo search {repo} text
 quota show {group}
     group list {group} | token list --user {user} | token list --repo {repo} | \
 key list --user {user} | key list --repo {repo}
-    access log {user}
+    access log {user} | push-mirror list --repo {repo}
 """
 """These print the same under both names."""
 FOLLOWING = """
@@ -89,6 +89,13 @@ ELSEWHERE = {
         ("up", "setup", "hook test", "hook adopt", "hook remove"),
         "take the name of a new admin or of a hook",
     ),
+    **dict.fromkeys(
+        ("push-mirror token", "push-mirror resume", "push-mirror remove"),
+        "take the name of a mirror",
+    ),
+    "init": "takes the name of a new cluster",
+    "push-mirror add": "finds the repositories as hook add does",
+    "push-mirror overwrite": "takes the name that the mirror's error prints",
 }
 
 PARAMETERS = {

@@ -3,8 +3,9 @@
 import asyncio
 from collections import Counter
 
-from node.access.edit import HookAbsent
-from node.access.hooks import Hook
+from node.access.edit import HookAbsent, new_hook
+from node.access.hooks import Hook, hook_name
+from node.access.state import AccessState
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, TxnId
@@ -107,7 +108,8 @@ class FakeMirrors:
     _DONE = Outcome(OutcomeKind.COMMITTED, TxnId("tx-1"), 2)
 
     async def add(self, by, name, url, repos, token, refs=()):
-        return self._GITHUB, self._DONE
+        hook = new_hook(AccessState(), hook_name(name), url, repos, "alice", 0, "mirror")
+        return hook, self._DONE
 
     async def states(self, by, repository="", after="", limit=1):
         return MirrorStates([await self.state(by, "github")])
