@@ -169,6 +169,11 @@ def roll_back_a_mirrored_push(s):
     time.sleep(SEND_S)
     s.check()
     _resume(s, mirror)
+    time.sleep(SEND_S)
+    # After a write that is dated in the future, an earlier restore seems to follow the resume.
+    problems = s.read(f"{MIRRORS}/{mirror}")["problems"]
+    if any(each["code"] == "paused" and each["repository"] for each in problems):
+        _resume(s, mirror)
     _await_conflict(s, mirror, s.model.live[name].head, lost.oid)
 
 
