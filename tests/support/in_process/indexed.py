@@ -31,6 +31,12 @@ async def grown(cluster: InProcessCluster, parent: Thing | None, commits: int) -
     return things[-1]
 
 
+def is_building(cluster: InProcessCluster) -> bool:
+    """Whether an index is being built. A build ends by deleting the files that it did not write,
+    so a test must not add or change any before that."""
+    return cluster[A].runtime.housekeeping.packing._removal.indexes.busy
+
+
 async def covered(cluster: InProcessCluster, packs: int) -> Path:
     """Waits until the repository has ``packs`` packs, all covered by one bitmap.
     Then verifies the bitmap with git."""
@@ -40,7 +46,8 @@ async def covered(cluster: InProcessCluster, packs: int) -> Path:
     def done() -> bool:
         listed = replica.register
         tidy = len(listed.packs) == packs and pack_files(folder) == files_of(listed)
-        return tidy and named_in_index(folder) == set(listed.packs) and bool(bitmap_of(folder))
+        indexed = named_in_index(folder) == set(listed.packs) and bool(bitmap_of(folder))
+        return tidy and indexed and not is_building(cluster)
 
     await until(done, every_s=0.02)
     await until(
@@ -57,5 +64,10 @@ async def graphed(cluster: InProcessCluster) -> Path:
     """Waits until the commit-graph has the repository's present version."""
     replica = await cluster[A].replica()
     folder = cluster[A].store.path(str(NAME))
-    await until(lambda: graph_version(folder) == replica.register.position.version, every_s=0.02)
+
+    def done() -> bool:
+        current = graph_version(folder) == replica.register.position.version
+        return current and not is_building(cluster)
+
+    await until(done, every_s=0.02)
     return folder
