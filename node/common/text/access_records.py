@@ -21,9 +21,12 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
     if after is None or after.get("kind") == "removed":
         yield f"renamed to {after['renamed_to']}" if after and "renamed_to" in after else "removed"
         return
+    is_mirror = after.get("format") == "mirror"
     if before is None or before.get("kind") == "removed":
-        kind = "push mirror" if after.get("format") == "mirror" else after.get("kind")
+        kind = "push mirror" if is_mirror else after.get("kind")
         yield f"added a {kind}" if kind else "first settings"
+    elif is_mirror and before.get("since") != after.get("since"):
+        yield "starts over with a first copy"
     old = _settings(before or {})
     new = _settings(after)
     for name in sorted(old.keys() | new.keys()):

@@ -481,6 +481,12 @@ def test_the_access_log_and_a_restore_do_not_call_a_mirror_a_webhook():
     assert list(omissions({"hook:copy": record}, {}, (), accounts=True)) == ["push mirror copy"]
 
 
+def test_the_access_log_shows_that_a_resumed_mirror_starts_over():
+    paused = {"kind": "hook", "format": "mirror", "url": WEB, "repos": ["bob/web"], "since": 1}
+    assert list(words(paused, paused | {"since": 2})) == ["starts over with a first copy"]
+    assert list(words(paused, paused)) == []
+
+
 @simulated
 async def test_a_token_is_useless_in_a_record_with_another_url():
     async with MirrorCluster() as cluster:
