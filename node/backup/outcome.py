@@ -9,6 +9,7 @@ from node.backup.losses import LOST
 from node.backup.prune import Pruned
 from node.backup.retention import Protected
 from node.client.errors import CommandError, Exit
+from node.client.wording import counted
 from node.protocol.model.ids import Digest, RepoId
 
 WhyLacking = Literal["unavailable", "never uploaded"]
@@ -62,8 +63,8 @@ class BackupOutcome:
                     Exit.USAGE,
                 )
         if self.backup.missed:
-            problem = f"{name} missed {len(self.backup.missed)} repositories"
-            raise CommandError(f"{problem}: run the backup again with another --node")
+            missed = counted(len(self.backup.missed), "repository", "repositories")
+            raise CommandError(f"{name} missed {missed}: run the backup again with another --node")
         if self.incomplete:
             problem = f"{name} lacks large files of {', '.join(self.incomplete)}"
             raise CommandError(f"{problem}: see 'Lost files' in docs/reference/large-files.md")

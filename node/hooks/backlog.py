@@ -97,7 +97,7 @@ class Backlog:
         self.peer_trouble = ""
         """The ``trouble`` of a peer, as of the last query."""
         self.failures: dict[RepoId, tuple[MirrorFailed, float]] = {}
-        """Of a mirror, the last failure of each waiting repository, and its time."""
+        """The last failure of each waiting repository, and its time. Only a mirror has any."""
         self.sent_at = -inf
         self._troubled: RepoId | None = None
         self._resting: dict[RepoId, float] = {}

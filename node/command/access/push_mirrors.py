@@ -70,7 +70,7 @@ Refs = Annotated[
 Covered = Annotated[
     str,
     typer.Option(
-        "--repo", help="List only the mirrors that cover this repository.", metavar="OWNER/NAME"
+        "--repo", help="List only the mirrors that cover this repository.", metavar="OWNER/REPO"
     ),
 ]
 
@@ -127,7 +127,7 @@ def set_token(url: NodeUrl, name: Name, output: Output) -> None:
 def overwrite(
     context: typer.Context,
     name: Name,
-    repository: Annotated[str, typer.Argument(help="The repository here.", metavar="OWNER/NAME")],
+    repository: Annotated[str, typer.Argument(help="The repository here.", metavar="OWNER/REPO")],
     output: Output,
     confirm: Confirm,
     refs: Annotated[

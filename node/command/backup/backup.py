@@ -8,7 +8,7 @@ from typing import Annotated, Any
 import typer
 
 from node.backup import BackupOutcome, Destination, make_backup
-from node.client.wording import megabytes
+from node.client.wording import counted, megabytes
 from node.command.backup.destination import BackupFolder
 from node.command.backup.machine import as_backup_owner, keys_at, record_good_backup
 from node.command.backup.prune import NO_PERIODS, Periods
@@ -38,7 +38,8 @@ def make(
         typer.Option(
             "--with-keys",
             help=(
-                "On a node's machine: also save the shared keys and settings, for setup --restore."
+                "On a deployed node's machine: also save the shared keys and settings, for "
+                "setup --restore."
             ),
         ),
     ] = False,
@@ -102,12 +103,12 @@ def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
 def _as_text(outcome: BackupOutcome) -> str:
     pruned = outcome.pruned
     told = f"backup {outcome.number} in {outcome.destination}: {outcome.backup.contents}"
-    told += f"; {outcome.packs_copied} new packs"
+    told += f"; {counted(outcome.packs_copied, 'new pack')}"
     if outcome.large_files_copied:
-        told += f", {outcome.large_files_copied} new large files"
+        told += f", {counted(outcome.large_files_copied, 'new large file')}"
     told += f", {megabytes(outcome.bytes_copied)}"
     if pruned.removed:
-        told += f"; {len(pruned.removed)} old backups removed"
+        told += f"; {counted(len(pruned.removed), 'old backup')} removed"
     if outcome.lacking_files:
         told += f"; large files that it lacks: {len(outcome.lacking_files)}"
     return "\n".join([told, *outcome.notices])

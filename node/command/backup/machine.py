@@ -41,8 +41,10 @@ def shared_by(config_file: Path) -> Welcome:
 
 def keys_at(home: Home, url: str) -> Welcome:
     if not (home.config.is_file() and home.has_node(url)):
+        advice = "omit it for a local cluster" if home.exists else "run the command there"
         raise CommandError(
-            "--with-keys needs a node's files, so run it on a machine of this cluster", Exit.USAGE
+            f"--with-keys works only on the machine of a deployed node of this cluster: {advice}",
+            Exit.USAGE,
         )
     with as_owner_of(home.folder):
         return shared_by(home.config)

@@ -33,7 +33,7 @@ def mirror(
     name: Annotated[
         str | None,
         typer.Argument(
-            help=f"owner/name. With --all, the destination, which defaults to ./{ALL_FOLDER}.",
+            help=f"The repository. With --all, the destination, which defaults to ./{ALL_FOLDER}.",
             metavar="OWNER/REPO",
         ),
     ],
