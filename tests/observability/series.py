@@ -156,6 +156,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "history_whole": 1,
         "under_replicated": 0,
         "hook_oldest_seconds": 0,
+        "mirror_lag_seconds": 0,
         "outpost_unsent_seconds": 0,
         "outpost_conflicts": 0,
         "backup_age_seconds": 3600,
@@ -169,6 +170,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         for state in ("member", "starting", "rejoining", "stopped")
     )
     yield from (("degraded", {"cause": cause}, 0) for cause in ("disk_slow", "disk_full"))
+    yield from (("mirrors_failing", {"cause": cause}, 0) for cause in ("token-refused", "held"))
     yield from (("peer_up", {"peer": peer}, 1) for peer in NODES if peer != node)
     yield from (
         ("messages_refused_total", {"reason": reason}, 0)

@@ -337,5 +337,10 @@ def a_target_has_revoked_the_token_of_a_mirror(main: Scraped) -> None:
     main.set("mirrors_failing", lambda time: 1, cause="token-refused")
 
 
+@situation(17)
+def a_staging_copy_holds_its_mirrors(main: Scraped) -> None:
+    main.set("mirrors_failing", 1, cause="held")
+
+
 if __name__ == "__main__":
     sys.stdout.write(rules_test(*SITUATIONS))

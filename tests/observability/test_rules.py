@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.observability.programs import RULES, alerts, faster, installed, tool
+from tests.observability.series import Scraped
 from tests.observability.situations import SITUATIONS, rules_test
 
 PAGE = Path(__file__).parents[2] / "docs/run/monitoring.md"
@@ -29,6 +30,12 @@ def test_promtool_accepts_the_rules() -> None:
 def test_every_alert_fires_in_some_situation() -> None:
     fired = {fires.split()[0] for each in SITUATIONS.values() for fires in each.fires}
     assert fired | {"Watchdog"} == set(alerts())
+
+
+def test_the_situations_have_every_series_that_the_rules_read() -> None:
+    scraped = {each["series"].partition("{")[0] for each in Scraped(0, busy=False).input_series()}
+    read = re.findall(r"\bgitquorum_[\w:]+", RULES.read_text())
+    assert {name for name in read if ":" not in name} <= scraped  # rules record the others
 
 
 def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
