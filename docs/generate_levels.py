@@ -18,7 +18,7 @@ RELEASES = {
     3: ("0.4.0", "SHA-256, statuses, releases"),
     4: ("0.5.0", "Any number of accounts and settings, owners' rules"),
     5: ("0.6.0", "Tolerating slow disks"),
-    6: ("0.7.0", "Statuses that outlast their reporters' rights"),
+    6: ("0.7.0", "Push mirrors, scheduled backups in a bucket"),
 }
 """For each level, the release that introduced it and its main features."""
 

@@ -143,7 +143,9 @@ class Report:
                 "see 'Lost files' in docs/reference/large-files.md"
             )
         if self.incomplete:
-            advice = "to use what has arrived, see 'Large repositories' in docs/run/backup.md"
+            advice = (
+                "to use what has arrived, see 'Large repositories' in docs/reference/backups.md"
+            )
             raise CommandError(
                 f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}"
             )

@@ -300,7 +300,8 @@ OPERATIONS = [
         "Rolling upgrades lose nothing",
         "longruns.rolling_upgrade --pause 3",
         11,
-        "From the latest release and back, with kills, all {} acknowledged pushes survived",
+        "All {} acknowledged pushes survived an upgrade from the previous release, a rollback "
+        "and kills",
         (r'^\{"stage".*?"acknowledged": (\d+)',),
     ),
     Proof(

@@ -84,8 +84,8 @@ def _statement(
         yield f"This permanently deletes {name}, with:"
     else:
         yield (
-            f"This deletes {name}, permanently unless the cluster has a trash, "
-            "where its wiki follows. That includes:"
+            f"This deletes {name}. If the cluster has a trash, the repository and its wiki move "
+            "there. Otherwise the repository is gone for good, with:"
         )
     if preview:
         branches = counted(preview["branches"], "branch", "branches")

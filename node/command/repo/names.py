@@ -54,7 +54,11 @@ def rename(
     keep_access: Annotated[
         bool,
         typer.Option(
-            "--keep-access", help="Keep grants, tokens, deploy keys and CI jobs in a transfer."
+            "--keep-access",
+            help=(
+                "In a transfer, keep the grants, tokens, deploy keys, CI jobs, webhooks and push "
+                "mirrors."
+            ),
         ),
     ] = False,
     client_url: ClientUrl = "",
