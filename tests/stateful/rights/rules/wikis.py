@@ -1,12 +1,11 @@
-"""A wiki follows its repository's visibility, rights, name, archiving and deletion, or the command
-says that it does not."""
+"""A wiki follows its repository's visibility, rights, name, archiving and deletion, if the caller
+is an admin of both."""
 
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
 from tests.stateful.rights.model import OPERATOR, Credential
 from tests.stateful.rights.rules import rule
 from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
-from tests.stateful.scenario import require
 
 
 @rule(1)
@@ -75,17 +74,9 @@ def _with_wiki(own, wikis):
     def both(*effects):
         return lambda e: [effect(e) for effect in effects]
 
-    def stays(e):
-        own.effect(e)
-        require(
-            e.result is None or "wiki" in e.result.out + e.result.err,
-            "the command does not mention the wiki",
-        )
-
     return Edit(
         own.words,
         both(own.effect, wikis.effect),
         OPERATOR,
-        alternative=stays,
         move=own.move and both(own.move, wikis.move),
     )
