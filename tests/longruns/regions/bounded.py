@@ -34,6 +34,7 @@ ROUNDING_S = 0.1
 @dataclass(frozen=True, slots=True)
 class Answer:
     asked_at: float
+    answered_at: float
     oid: str
     age_s: float | None
 
@@ -103,6 +104,7 @@ class _Run:
         self.answers.append(
             Answer(
                 asked_at,
+                time.monotonic(),
                 listing.refs.get(self.chain.ref, ZERO),
                 None if age is None else float(age),
             )
@@ -169,6 +171,12 @@ class _Run:
                 self.chain.acknowledged_at,
             )
         )
+        # A node may wait for a short outage to end, instead of refusing.
+        held = sum(
+            self.cut_at < each.asked_at < self.restored_at - self.bound_s
+            and each.answered_at > self.restored_at
+            for each in self.answers
+        )
         result = Result(
             {
                 "pushes": len(self.chain.oids) - 1,
@@ -176,6 +184,7 @@ class _Run:
                 "refusals": len(self.refused_at),
                 "answers during the cut": answered,
                 "refusals during the cut": refused,
+                "reads held until its end": held,
                 "oldest answer, s": round(max(true for true, _ in ages), 2),
                 "clock jumps seen": len(self.jumps),
             }
@@ -185,9 +194,8 @@ class _Run:
             not understated,
             f"{understated} answers were older than X-Gitquorum-Age said, or lacked it",
         )
-        result.require(
-            refused and pushed, "the cut refused no read, or home took no push meanwhile"
-        )
+        result.require(refused or held, "the cut neither refused nor held any read")
+        result.require(pushed, "home took no push during the cut")
         result.require(
             len(self.jumps) == 2 * len(self.cluster.nodes),
             f"only these clocks jumped: {sorted(self.jumps)}",
