@@ -68,6 +68,11 @@ class MirrorCluster(HookCluster):
         assert problem.code == code
         return problem
 
+    def highest(self, metric, *labels):
+        """Returns the highest value that any node reports, as the alerts do."""
+        readings = (each for box in self.boxes.values() for each in box.runtime.readings())
+        return max(each.value for each in readings if (each.name, each.labels) == (metric, labels))
+
     async def mirrored(self, **refs):
         """Adds a mirror of these branches, and waits for its first copy."""
         for branch, number in refs.items():
@@ -272,6 +277,27 @@ async def test_a_revoked_token_is_tried_rarely_and_a_new_one_at_once():
         assert host.requests.total() <= 5
         await cluster.service.mirrors.set_token(BOB, "copy", "new-token")
         await cluster.reaches("current", 3)
+
+
+@simulated
+async def test_the_metrics_show_the_lag_and_its_cause_until_the_mirror_is_current():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        assert cluster.highest("mirror_updates_total", "ok") == 1
+        assert cluster.highest("mirror_updates_total", "failed") == 0
+
+        cluster.other_host.tokens = {"new-token"}
+        await cluster.put(MAIN, 2)
+        await asyncio.sleep(30)
+        assert cluster.highest("mirror_updates_total", "failed") > 0
+        assert cluster.highest("mirrors_failing", "token-refused") == 1
+        assert 28 < cluster.highest("mirror_lag_seconds") <= 30
+        assert cluster.highest("hook_oldest_seconds") == 0
+
+        await cluster.service.mirrors.set_token(BOB, "copy", "new-token")
+        await asyncio.sleep(10)
+        assert cluster.highest("mirrors_failing", "token-refused") == 0
+        assert cluster.highest("mirror_lag_seconds") == 0
 
 
 @pytest.mark.parametrize("pattern", ["bob/web", "bob/*"])
