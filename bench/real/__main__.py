@@ -37,7 +37,7 @@ from bench.real import servers, sites
 from bench.real.cases import PUSHES_EACH, Cases
 from bench.real.history import History
 from bench.real.lone import LINGER_S, Costs, LonePushes
-from bench.real.meter import Meter
+from bench.real.meter import SETTLE_S_MAX, Meter
 from bench.real.production import SSHD, TLS, Production
 from bench.real.report import GITEA, IN_TURN, LEGEND, ONE_NODE, PASSWORD, PLAIN, changes, report
 from tests.support.cluster.backend import http_backend
@@ -92,7 +92,8 @@ def main() -> int:
             {
                 name: [*each.pids, *(secure[name].pids if name in secure else ())]
                 for name, each in columns.items()
-            }
+            },
+            options.settle,
         )
         cases = Cases(history, columns, meter)
         _progress("first")
@@ -310,6 +311,13 @@ def _options() -> argparse.Namespace:
         default=LINGER_S,
         metavar="SECONDS",
         help=f"how long lone waits for deferred work ({LINGER_S})",
+    )
+    parser.add_argument(
+        "--settle",
+        type=_positive,
+        default=SETTLE_S_MAX,
+        metavar="SECONDS",
+        help=f"how long a round may wait for the machine to become idle ({SETTLE_S_MAX})",
     )
     parser.add_argument(
         "--fleet",

@@ -24,7 +24,7 @@ QUIET_S = 0.03
 the response."""
 SETTLE_S = 1.2
 """A node syncs to disk a second after a push."""
-SETTLE_S_MAX = 300.0
+SETTLE_S_MAX = 300
 SETTLED_CORES = 0.25
 
 
@@ -38,9 +38,10 @@ class Cell:
 
 
 class Meter:
-    def __init__(self, nodes: Mapping[str, Sequence[int]]) -> None:
+    def __init__(self, nodes: Mapping[str, Sequence[int]], settle_s_max: float) -> None:
         """``nodes`` has the process IDs of each column's nodes."""
         self._nodes = nodes
+        self._settle_s_max = settle_s_max
         self._round_began: dict[tuple[str, str], list[float]] = {}
         self.cells: dict[str, dict[str, Cell]] = defaultdict(lambda: defaultdict(Cell))
         """The measurements, by row and column."""
@@ -64,7 +65,7 @@ class Meter:
         cell.busiest_cpu_s += max((tree_s(pid) - seconds for pid, seconds in before), default=0.0)
 
     def wait_idle(self) -> None:
-        give_up_at = time.monotonic() + SETTLE_S_MAX
+        give_up_at = time.monotonic() + self._settle_s_max
         time.sleep(SETTLE_S - 0.3)
         while _cores_used(0.3) > self._idle_cores + SETTLED_CORES and time.monotonic() < give_up_at:
             pass

@@ -33,6 +33,11 @@ def bench(name: str, *arguments: str) -> dict[str, Any]:
     return found
 
 
+def bench_real(work: Work, *arguments: str) -> dict[str, Any]:
+    """Does not wait for an idle machine, because other tests keep it busy."""
+    return bench("real", "--repository", str(work.path), "--settle", "1", *arguments)
+
+
 def test_every_interrupted_push_in_the_benchmark_gets_a_final_outcome() -> None:
     seen = bench("in_doubt", "--kills", "3")
     assert seen["kills"] >= 3
@@ -98,7 +103,7 @@ def test_real_repository_benchmark_measures_every_operation_on_every_server(tmp_
         "password",
         "in-turn",
     )
-    seen = bench("real", "--repository", str(work.path), *small)
+    seen = bench_real(work, *small)
     fleet = seen["rows"].pop("fleet of 2")
     assert len(seen["rows"]) == 11
     assert set(fleet) == {"http-backend", "in-turn"}
@@ -125,7 +130,7 @@ def test_real_repository_benchmark_compares_each_column_with_the_same_column_of_
         "one-node",
         "in-turn",
     )
-    seen = bench("real", "--repository", str(work.path), "--before", str(ROOT), *small)
+    seen = bench_real(work, "--before", str(ROOT), *small)
     row = seen["rows"]["clone --depth 1"]
     changes = seen["changes"]["clone --depth 1"]
     for column in ("one-node", "in-turn"):
@@ -165,7 +170,7 @@ def test_real_repository_benchmark_counts_syncs_and_measures_the_transports_of_p
         "1",
     )
     parts = ("--only", "lone", "own", "tags", "large", "--broker", "direct", "--servers", "in-turn")
-    seen = bench("real", "--repository", str(work.path), *parts, *small)
+    seen = bench_real(work, *parts, *small)
     wanted = {
         "2 pushers, a repository each",
         "fetch after a push, TLS, 20 tags",
