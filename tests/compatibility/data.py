@@ -8,8 +8,8 @@ import random
 import re
 import tarfile
 
-from tests.compatibility import deferred, level_3, level_4, level_5, receiver
-from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S
+from tests.compatibility import deferred, level_3, level_4, level_5, level_6, other_hosts, receiver
+from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S, extract
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
 from tests.support.waiting import wait
 
@@ -62,6 +62,41 @@ def record_listed(cluster, target):
 
 
 def record_deferred(cluster, target):
+    _start_empty(cluster)
+    deferred.push_and_kill(cluster)
+    _archive(cluster, target / "deferred.tar.xz", deferred.SYNCED)
+
+
+def record_mirrored(cluster, target):
+    cluster.settings = other_hosts.SETTINGS
+    with other_hosts.bucket(cluster.folder):
+        _start_empty(cluster)
+        level_6.fill(cluster)
+        _describe(cluster)
+        _stop(cluster)
+    _archive(cluster, target / "mirrored.tar.xz", "backup", *other_hosts.ARCHIVED)
+
+
+def record_restored(cluster, target):
+    cluster.settings = other_hosts.SETTINGS
+    original = extract(target.name, "mirrored", cluster.folder)
+    cluster.token = original["token"]
+    cluster.base_port = free_port_range(len(NODES))
+    cluster.expected |= original | {"base_port": cluster.base_port}
+    level_6.replace_with_empty_cluster(cluster)
+    with other_hosts.bucket(cluster.folder):
+        cluster.cli("restore", other_hosts.BACKUPS, *other_hosts.BUCKET_OPTIONS)
+        _describe(cluster)
+        assert cluster.expected["restoration"]["awaits_takeover"]
+        _stop(cluster)
+    _archive(cluster, target / "restored.tar.xz", *other_hosts.ARCHIVED)
+
+
+def has_command(cluster, name):
+    return cluster.cli(name, "--help", ok=False).code == 0
+
+
+def _start_empty(cluster):
     cluster.base_port = free_port_range(len(NODES))
     cluster.cli(
         "up", "--broker", "direct", "--base-port", str(cluster.base_port), "--admin", "alice"
@@ -69,12 +104,6 @@ def record_deferred(cluster, target):
     _make_token_permanent(cluster)
     cluster.wait_ready()
     cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
-    deferred.push_and_kill(cluster)
-    _archive(cluster, target / "deferred.tar.xz", deferred.SYNCED)
-
-
-def has_command(cluster, name):
-    return cluster.cli(name, "--help", ok=False).code == 0
 
 
 def _found(cluster, base_port, founders):
@@ -381,6 +410,8 @@ def _describe(cluster):
         cluster.expected["access"] = cluster.records(1)
     if "metadata" in cluster.expected:
         level_3.describe(cluster)
+    if "jobs" in cluster.expected:
+        level_6.describe(cluster)
     if "nodes" in cluster.expected:
         cluster.expected["node_list"] = cluster.read(1, "/-/nodes")
 

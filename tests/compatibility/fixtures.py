@@ -11,6 +11,11 @@
                     repositories is on disk.
     deferred.tar.xz From 0.6.0. Three nodes that were killed before they synced some pushes;
                     see ``deferred.py``.
+    mirrored.tar.xz From 0.7.0. Three nodes with job tokens, a push mirror that is behind, and a
+                    schedule. Includes the mirror's target, and encrypted backups in a bucket and
+                    in a folder; see ``level_6.py``.
+    restored.tar.xz From 0.7.0. A cluster that was restored from that bucket, and has not taken
+                    over.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
                     describes them.
 
@@ -36,7 +41,7 @@ from tests.support.cluster.harness import Cluster, free_port_range, run, run_git
 from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
-RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f")
+RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f", "066be479")
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]
 STATES = ("clean", "killed")
@@ -72,7 +77,7 @@ class Installation(Cluster):
         """Returns an operator's token, which is valid for ten minutes."""
         return self.cli("token", "operator").out.split()[0]
 
-    def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None):
+    def cli(self, *arguments, ok=True, timeout_s=TIMEOUT_S, env=None, stdin=b""):
         inherited = {
             name: value for name, value in os.environ.items() if not name.startswith("GITQUORUM_")
         }
@@ -86,11 +91,10 @@ class Installation(Cluster):
         )
         arguments = ["-C", str(self.home), *arguments]
         environment = {**inherited, **self.settings, **(env or {})}
-        if python == sys.executable:
+        if python == sys.executable and not stdin:
             return run_gitquorum(arguments, environment, self.folder, timeout_s, ok)
-        return run(
-            [python, "-P", "-m", "node", *arguments], environment, self.folder, timeout_s, ok
-        )
+        command = [python, "-P", "-m", "node", *arguments]
+        return run(command, environment, self.folder, timeout_s, ok, stdin)
 
     def http(self, node, method, path, body=None, headers=None):
         sent = {"Authorization": f"Bearer {self.token}"} if self.token else {}

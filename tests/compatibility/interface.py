@@ -17,7 +17,7 @@ from pathlib import Path
 
 import yaml
 
-from tests.compatibility import receiver
+from tests.compatibility import other_hosts, receiver
 from tests.compatibility.fixtures import FOLDER, TIMEOUT_S
 from tests.support.cluster.harness import Work, git, run
 
@@ -106,7 +106,14 @@ def observed(cluster, release, calls):
         else {"GITQUORUM_DRILL_TOKEN": DRILL_TOKEN}
     )
     cluster.settings = receiver.SETTINGS | drills
-    with receiver.receiving() as deliveries, closing(cluster):
+    if "setting mirror_targets" in known:
+        cluster.settings |= other_hosts.SETTINGS
+    with (
+        receiver.receiving() as deliveries,
+        other_hosts.git_host(cluster.folder),
+        other_hosts.bucket(cluster.folder),
+        closing(cluster),
+    ):
         cluster.up()
         cluster.wait_ready()
         facts = set(_openapi(cluster.read(1, "/openapi.json")))
@@ -146,6 +153,7 @@ def _prepare(cluster):
     git("clone", cluster.remote(1, "alice/project"), "work", cwd=cluster.folder)
     for key in ("desktop", "server"):
         run(["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", key], os.environ, cluster.folder)
+    other_hosts.target_of(cluster.folder, "again")
     work = Work(cluster.folder / "work")
     return {
         "COMMIT": work.commit(),
@@ -158,11 +166,15 @@ def _prepare(cluster):
         "URL": cluster.url(1),
         "PORT": str(cluster.base_port),
         "RECEIVER": receiver.ORIGIN,
+        "TARGET": f"{other_hosts.GIT_ORIGIN}/again.git",
+        "TARGET_TOKEN": other_hosts.GIT_TOKEN,
+        "BUCKET": " ".join((other_hosts.BACKUPS, *other_hosts.BUCKET_OPTIONS)),
         "FILE": cluster.expected.get("large_files", {}).get("alice/art", {}).get("logo.bin", ""),
     }
 
 
 def _command(cluster, call, known):
+    call, _, stdin = call.partition(" <<< ")
     arguments = call.split()[1:]
     words = re.sub(r" -C \S+", "", call).split()
     is_group = any(
@@ -174,7 +186,7 @@ def _command(cluster, call, known):
     # `env` prints PATH only if gitquorum is not in it, so the result would depend on whether the
     # .venv is activated.
     settings = {"login": {"GITQUORUM_TOKEN": cluster.token}, "env": {"PATH": os.defpath}}
-    ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]))
+    ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]), stdin=stdin.encode())
     (cluster.folder / "last-output").write_text(ran.out)
     if words[1] != "doctor":  # the exit code of `doctor` depends on the machine
         yield f"exit {ran.code}"

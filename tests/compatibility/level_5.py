@@ -60,11 +60,15 @@ def fill(cluster):
     cluster.expected["trash"] = cluster.read(1, "/-/trash")
     assert cluster.read(1, f"/repos/{FORMER}.wiki")["repo_id"] == f"{GATED}.wiki"
     assert cluster.served(1, f"/repos/{TRASHED}.wiki").status == 404
+    if cluster.read(1, "/health")["level"] >= 6:
+        # Leah's status counts by the rights with which she reported it.
+        cluster.expected["accepted"] = sorted({*ACCEPTED, "by-group/unlisted"})
     check_reporters(cluster, 1)
 
 
-def check_reporters(cluster, node, branches=tuple(REPORTS), accepted=ACCEPTED):
+def check_reporters(cluster, node, branches=tuple(REPORTS), accepted=None):
     """Pushes each branch under each rule, as a writer. Deletes the accepted refs afterwards."""
+    accepted = accepted or cluster.expected.get("accepted", ACCEPTED)
     work = Work(Path(tempfile.mkdtemp(dir=cluster.folder)))
     url = cluster.remote(node, GATED, cluster.expected["reporters"]["walt"])
     git("clone", "--bare", url, ".", cwd=work.path)

@@ -5,7 +5,8 @@ It holds three machines, whose nodes were killed after a push, and the laptop th
 Each is a folder with the paths of a real machine. The signed history contains the URLs, so the
 ports are fixed.
 
-From 0.6.0, the first machine has a public URL, and a scheduled backup with the shared keys.
+From 0.6.0, the first machine has a public URL, and a scheduled backup with the shared keys. From
+0.7.0, the signed history contains the folder of that backup, so its path is fixed too.
 """
 
 import json
@@ -15,6 +16,7 @@ import re
 import shutil
 import tarfile
 from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
 
 from node.command.local import authority
 from tests.compatibility.fixtures import TIMEOUT_S, extract
@@ -33,10 +35,15 @@ URLS = {
 REPOSITORY = "ada/web"
 PUBLIC_URL = f"https://localhost:{PORT}"
 BACKUP = "srv/backup"
+FIXED_BACKUP = Path("/var/tmp/gitquorum-fixture-backup")
+ENCRYPTED = ("encrypted", "--secret-file", "backup.secret")
+"""From 0.7.0, a backup with the shared keys in the first machine's home directory."""
 CALLS = (
     "schedule-backup $BACKUP --dry-run --json",
     "schedule-backup $BACKUP --keep 3 --at 04:00 --yes --json",
     "backup make $BACKUP --with-keys --json",
+    "schedule-backup --now --json",
+    "schedule-backup --show --json",
     "schedule-backup --off --yes --json",
     "repo rescue --json",
     f"set-public-url {PUBLIC_URL} --dry-run --json",
@@ -80,12 +87,18 @@ def record(python, target, scratch):
         expected = {"main": work.commit(), "summary": summary_of(others[-1])}
         work.git("push", f"{first.url}/{REPOSITORY}.git", "main", **login_of(laptop))
         has_schedule = first.run("schedule-backup", "--help").code == 0
+        if "--every" in first.run("schedule-backup", "--help").out:
+            FIXED_BACKUP.mkdir()
         if has_schedule:
             _schedule_backup(first)
+        if FIXED_BACKUP.exists():
+            _make_encrypted_backup(first)
         for machine in machines.values():
             machine.kill()
         for name, machine in machines.items():
             _copy(machine.root, scratch / name, bytes(machine.root), _ROOT)
+        if FIXED_BACKUP.exists():
+            shutil.copytree(FIXED_BACKUP, scratch / "git1" / FIXED_BACKUP.name)
         if has_schedule:
             start(first, others[0])
             expected["calls"] = observed(first, CALLS)
@@ -108,8 +121,17 @@ def unpacked(release, folder):
                     os.environ,
                     folder,
                 )
+        archived = folder / "git1" / FIXED_BACKUP.name
+        if archived.exists():
+            shutil.copytree(archived, FIXED_BACKUP)
+            run(["chown", "-R", f"{UID}:{GID}", str(FIXED_BACKUP)], os.environ, folder)
         *servers, laptop = machines.values()
         yield servers, laptop, expected
+
+
+def backup_of(machine):
+    """Returns the folder of the scheduled backup."""
+    return FIXED_BACKUP if FIXED_BACKUP.exists() else machine.root / BACKUP
 
 
 def start(*servers):
@@ -131,7 +153,7 @@ def observed(machine, calls):
     shutil.copy(machine.folder / authority.KEY, lineage / "privkey.pem")
     found = {}
     for call in calls:
-        words = call.replace("$BACKUP", str(machine.root / BACKUP)).split()
+        words = call.replace("$BACKUP", str(backup_of(machine))).split()
         found[call] = sorted(set(fields_of(machine.run(*words).json)))
     return found
 
@@ -156,16 +178,24 @@ def clone(laptop, machine, path):
 def _schedule_backup(machine):
     for words in (
         ("set-public-url", PUBLIC_URL),
-        ("schedule-backup", str(machine.root / BACKUP), "--keep", "2", "--at", "03:15"),
+        ("schedule-backup", str(backup_of(machine)), "--keep", "2", "--at", "03:15"),
     ):
         result = machine.run(*words, "--yes")
         assert result.code == 0, result.err
-    assert (machine.root / BACKUP / "keys.json").exists()
+    assert (backup_of(machine) / "keys.json").exists()
+
+
+def _make_encrypted_backup(machine):
+    for words in (("new-secret", ENCRYPTED[-1]), ("make", *ENCRYPTED, "--with-keys")):
+        result = machine.run("backup", *words)
+        assert result.code == 0, result.err
 
 
 @contextmanager
 def _machines(*python):
+    shutil.rmtree(FIXED_BACKUP, ignore_errors=True)  # a killed test leaves it behind
     with ExitStack() as stack:
+        stack.callback(shutil.rmtree, FIXED_BACKUP, ignore_errors=True)
         yield {
             name: stack.enter_context(closing(ServiceMachine(URLS.get(name, ""), *python)))
             for name in (*URLS, "laptop")

@@ -28,6 +28,8 @@ LATER_STATES = (
     ("grown", "node", data.record_grown),
     ("listed", "ca", data.record_listed),
     ("deferred", "schedule-backup", data.record_deferred),
+    ("mirrored", "push-mirror", data.record_mirrored),
+    ("restored", "take-over", data.record_restored),
 )
 """Each state, a command that came with the first release that has the state, and its recorder."""
 

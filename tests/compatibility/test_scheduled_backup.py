@@ -17,15 +17,18 @@ COMMAND = "command gitquorum schedule-backup"
 WITH_SCHEDULE = [
     release for release in RELEASES if COMMAND in interface.recorded(release, "declared")
 ]
+WITH_TIMER = WITH_SCHEDULE[:1]
+"""From 0.7.0 on, the cluster stores the schedule and runs it."""
+WITHOUT_TIMER = WITH_SCHEDULE[1:]
 
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
     pytest.mark.xdist_group("webhook port"),
-    pytest.mark.parametrize("release", WITH_SCHEDULE),
 ]
 
 
+@pytest.mark.parametrize("release", WITH_TIMER)
 def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_finalized(
     release, tmp_path
 ):
@@ -39,12 +42,7 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
 
         run_unit(first)
         assert Folder(backup).numbers() == [1, 2]
-        wait(
-            lambda: first.run("upgrade", "finalize").code == 0,
-            TIMEOUT_S,
-            "the cluster is finalized",
-            1,
-        )
+        finalize(first)
         run_unit(first)
         assert Folder(backup).numbers() == [2, 3]
         assert read_schedule(first.folder).good_at_s != recorded.good_at_s
@@ -56,16 +54,47 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
         assert not list(units.glob("gitquorum-backup.*"))
 
 
+@pytest.mark.parametrize("release", WITHOUT_TIMER)
+def test_the_old_schedule_adds_to_the_old_folder_before_and_after_the_cluster_is_finalized(
+    release, tmp_path
+):
+    with machines.unpacked(release, tmp_path) as (servers, _, _):
+        first = servers[0]
+        backup = machines.backup_of(first)
+        assert Folder(backup).numbers() == [1]
+        machines.start(*servers)
+
+        # Depending on the date, the node also makes up a missed run.
+        assert first.run("schedule-backup", "--now", "--json").json["folder"] == str(backup)
+        before = Folder(backup).numbers()[-1]
+        assert before > 1
+        finalize(first)
+        assert first.run("schedule-backup", "--now", "--json").json["keep"] == 2
+        older, _ = Folder(backup).numbers()
+        assert older >= before
+        assert first.run("backup", "verify", str(backup)).code == 0
+
+
+@pytest.mark.parametrize("release", WITH_SCHEDULE)
 def test_an_empty_machine_gets_the_data_keys_and_settings_from_the_old_folder(release, tmp_path):
+    check_restore(release, tmp_path, lambda machine: [str(machines.backup_of(machine))])
+
+
+@pytest.mark.parametrize("release", WITHOUT_TIMER)
+def test_an_empty_machine_gets_the_same_from_an_encrypted_backup(release, tmp_path):
+    check_restore(release, tmp_path, lambda _: machines.ENCRYPTED)
+
+
+def check_restore(release, tmp_path, source_of):
     with machines.unpacked(release, tmp_path) as ((first, *_), laptop, expected):
         keys = shared_keys(first)
         shutil.rmtree(first.folder)
         for unit in first.unit.parent.glob("gitquorum*.*"):
             unit.unlink()
 
-        backup = str(first.root / machines.BACKUP)
+        source = source_of(first)
         restored = first.run(
-            "setup", "--url", first.url, "--restore", backup, "--ssh-port", str(machines.SSH_PORT)
+            "setup", "--url", first.url, "--restore", *source, "--ssh-port", str(machines.SSH_PORT)
         )
         assert restored.code == 0, restored.err
         assert shared_keys(first) == keys
@@ -74,12 +103,22 @@ def test_an_empty_machine_gets_the_data_keys_and_settings_from_the_old_folder(re
         assert machines.clone(laptop, first, tmp_path / "work").tip() == expected["main"]
 
 
+@pytest.mark.parametrize("release", WITH_SCHEDULE)
 def test_the_commands_of_a_machine_answer_as_in_earlier_releases(release, tmp_path):
     with machines.unpacked(release, tmp_path) as ((first, second, _), _, expected):
         machines.start(first, second)
         present = machines.observed(first, expected["calls"])
     for call, earlier in expected["calls"].items():
         assert not interface.missing(set(earlier), set(present[call])), call
+
+
+def finalize(machine):
+    wait(
+        lambda: machine.run("upgrade", "finalize").code == 0,
+        TIMEOUT_S,
+        "the cluster is finalized",
+        1,
+    )
 
 
 def run_unit(machine):

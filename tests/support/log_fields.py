@@ -11,8 +11,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 NUMBERS = """again_in_s behind_s bytes bytes_before bytes_per_s connections count incarnation
-members ms pause_s refs repositories requests seconds sent_bytes status times together together_max
-tries unsynced version"""
+members ms number pause_s refs repositories requests seconds sent_bytes status times together
+together_max tries unsynced version"""
 
 TYPES = (
     dict.fromkeys(NUMBERS.split(), "number")

@@ -34,8 +34,8 @@ class Bucket(ThreadingHTTPServer):
 
     request_queue_size = 64
 
-    def __init__(self) -> None:
-        super().__init__(("127.0.0.1", 0), _Handler)
+    def __init__(self, port: int = 0) -> None:
+        super().__init__(("127.0.0.1", port), _Handler)
         self.objects: dict[str, bytes] = {}
         self.put_at: str | None = "2001-01-01T00:00:00.000Z"
         """With ``None``, each object is a second newer than the one before."""
