@@ -19,6 +19,7 @@ RELEASES = {
     4: ("0.5.0", "Any number of accounts and settings, owners' rules"),
     5: ("0.6.0", "Tolerating slow disks"),
     6: ("0.7.0", "Push mirrors, scheduled backups in a bucket"),
+    7: ("0.8.0", "Long histories"),
 }
 """For each level, the release that introduced it and its main features."""
 

@@ -61,6 +61,7 @@ FORMATS = {
     15: FormatChange(4),
     16: FormatChange(5),
     17: FormatChange(6),
+    18: FormatChange(7),
 }
 
 
