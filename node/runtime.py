@@ -888,7 +888,6 @@ def _client_service(
             writes=writes.limiter,
             disk=disk,
             degradation=health.degradation,
-            levels=storage.journal.levels,
         ),
         reads=reads,
         fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),

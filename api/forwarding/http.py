@@ -33,7 +33,7 @@ from api.forwarding.upstream import (
     VoterLost,
 )
 from api.freshness import CONSISTENCY_HEADER
-from api.git.exchange import LINGER_S, NO_CACHE, resends
+from api.git.exchange import LINGER_S, NO_CACHE
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.receive_pack import LINGER_S as PUSH_LINGER_S
 from api.git.side_band import RESULT
@@ -383,24 +383,17 @@ class _Relay:
             headers=[*headers, ("x-request-id", self._log_entry.request_id)],
             body=self._pieces if has_body else None,
             buffered=self._body.ended,
-            repeatable=self._is_repeatable,
             node=to.node,
             stand_ins=to.stand_ins,
         )
-
-    def _is_repeatable(self) -> bool:
-        is_from_git = self._pushes and resends(dict(self._scope["headers"]))
-        is_kept = self._body.ended and not self._body.lost
-        return is_from_git and is_kept and self._upstream.routing.expects_repeats
 
     async def _pieces(self) -> AsyncIterator[bytes]:
         body = self._body
         if body.kept:
             yield bytes(body.kept)
         while not body.ended:
-            message = await body.receive()
+            message = await body.next()
             if message["type"] != "http.request":
-                body.lost = True
                 self._sent.set()
                 # Wait until ``run`` cancels this task, or the voter would see the body as complete.
                 await asyncio.Future()

@@ -6,9 +6,6 @@ replaced never gets the body, and the next voter can be tried. Once a body has b
 outcome is unknown unless the voter answers. If only the connection was lost, and the voter has
 certainly not acted, the same voter is first tried again on a new connection.
 
-A push from git is the exception, because git may send it twice itself, and the voters expect that
-(D2 to D5). If its voter is lost before the response begins, it goes to one more voter.
-
 A request is first sent as an offer. A voter that is cut off from the others, or degraded, declines
 the offer before reading or doing anything. If no voter accepts, the request goes to the first voter
 that declined, unless this node has a copy itself. That voter can still serve a local read, or
@@ -94,8 +91,6 @@ class Outgoing:
     buffered: bool = False
     """Whether ``body`` can be resent to the next voter after a voter reports that it did not
     process the request."""
-    repeatable: Callable[[], bool] = lambda: False
-    """Whether ``body`` can be sent to the next voter although a voter may have acted on it."""
     node: NodeId | None = None
     """If set, the only node to try."""
     stand_ins: Sequence[NodeId] = ()
@@ -131,52 +126,24 @@ class Upstream:
             VoterLost: the voter may have acted on the request. Also raised while the response is
                 read.
         """
-        async with aclosing(self._with_retries(request)) as attempts:
-            answered = False
-            try:
-                async with self._first_to_accept(attempts) as response:
-                    answered = True
-                    yield response
-                return
-            except VoterLost as error:
-                if answered or not request.repeatable():
-                    raise
-                lost = error
-
-            try:
-                async with self._first_to_accept(attempts) as response:
-                    lost.repeated = True
-                    # An error status says nothing about the first copy.
-                    if response.status == HTTPStatus.OK:
-                        yield response
-                        return
-            except VoterLost:
-                lost.repeated = True
-            except ReadUnavailable:
-                pass
-            raise lost
-
-    @asynccontextmanager
-    async def _first_to_accept(
-        self, attempts: AsyncIterator["_Attempt"]
-    ) -> AsyncIterator[aiohttp.ClientResponse]:
         failures: list[str] = []
-        async for attempt in attempts:
-            node = attempt.node
-            session = self._connections(fresh=attempt.acts_at_once)
-            tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
-            try:
-                async with attempt.watched(), await attempt.send(session, tls) as response:
-                    if not attempt.refused(response):
-                        attempt.accept()
-                        yield response
-                        return
-                    failures.append(f"{node} refused it")
-            except _ERRORS as error:
-                if attempt.accepted or attempt.may_have_acted(error):
-                    raise VoterLost(node, attempt.txn) from error
-                attempt.on_failure(error)
-                failures.append(f"{node} did not answer")
+        async with aclosing(self._with_retries(request)) as attempts:
+            async for attempt in attempts:
+                node = attempt.node
+                session = self._connections(fresh=attempt.acts_at_once)
+                tls = self._tls(node) if self.routing.url(node).startswith("https:") else None
+                try:
+                    async with attempt.watched(), await attempt.send(session, tls) as response:
+                        if not attempt.refused(response):
+                            attempt.accept()
+                            yield response
+                            return
+                        failures.append(f"{node} refused it")
+                except _ERRORS as error:
+                    if attempt.accepted or attempt.may_have_acted(error):
+                        raise VoterLost(node, attempt.txn) from error
+                    attempt.on_failure(error)
+                    failures.append(f"{node} did not answer")
         said = ", ".join(dict.fromkeys(failures))
         raise ReadUnavailable(
             f"no node that stores this repository accepted the request ({said}); try again"

@@ -154,7 +154,9 @@ class GitExchange:
 
     @property
     def resends(self) -> bool:
-        return resends(self.headers)
+        """Whether the client reads the refs before each push, and silently sends a POST again if
+        its connection dies."""
+        return self.headers.get(b"user-agent", b"").startswith((b"git/", b"JGit/"))
 
     async def refuse(self, problem: Problem, *, in_band: tuple[bytes, bytes] | None = None) -> None:
         """Sends an error response.
@@ -198,9 +200,3 @@ def take_txn(scope: Scope) -> TxnId | None:
     Later calls return ``None``, to prevent reuse."""
     txn: TxnId | None = scope.get("state", {}).pop("txn", None)
     return txn
-
-
-def resends(headers: Mapping[bytes, bytes]) -> bool:
-    """Whether the client reads the refs before each push, and silently sends a POST again if its
-    connection dies."""
-    return headers.get(b"user-agent", b"").startswith((b"git/", b"JGit/"))

@@ -23,8 +23,6 @@ from node.peers.heartbeats import STALLED_S
 from node.peers.majority import VotersChanged
 from node.peers.outages import Retry
 from node.ports.errors import Busy, NodeError
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId, TxnId, as_forwarded
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment
@@ -87,7 +85,6 @@ class NodeRouting:
         writes: ConcurrencyLimiter,
         disk: Disk,
         degradation: Degradation,
-        levels: LevelStore,
     ) -> None:
         self.stopping = False
         """Whether the node is shutting down. If so, it forwards new requests to other voters."""
@@ -100,13 +97,7 @@ class NodeRouting:
         self._writes = writes
         self._disk = disk
         self._degradation = degradation
-        self._levels = levels
         self._used = BoundedDict[str, None](USED_MAX)
-
-    @property
-    def expects_repeats(self) -> bool:
-        """Whether every voter answers truly if git's push arrives twice (D2 to D5)."""
-        return self._levels.current.allows(Feature.PUSH_QUERIES)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
         """Pins the repository if this node serves it, and returns whether it did. If ``read`` is

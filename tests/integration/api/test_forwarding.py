@@ -62,7 +62,7 @@ def push_body(branch):
     return pkt(f"{ZERO} {new} refs/heads/{branch}\0{CAPABILITIES}".encode()) + FLUSH_PKT + pack
 
 
-def push(site, body, agent="git/2", **options):
+def push(site, body, **options):
     kind = "application/x-git-receive-pack-request"
     return call(
         site,
@@ -70,7 +70,7 @@ def push(site, body, agent="git/2", **options):
         f"/{WEB}.git/git-receive-pack",
         body,
         Content_Type=kind,
-        User_Agent=agent,
+        User_Agent="git/2",
         **options,
     )
 
@@ -228,7 +228,7 @@ async def test_a_push_on_a_forgotten_connection_reaches_the_same_voter_on_a_new_
     assert "topic" in await branches(site)
 
 
-async def test_a_push_not_from_git_is_retried_only_if_its_body_was_not_sent(site, monkeypatch):
+async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(site, monkeypatch):
     first, second, third = site.voters
     await push(site, [push_body("abandoned")[:-30]], then="hang up")
 
@@ -245,7 +245,7 @@ async def test_a_push_not_from_git_is_retried_only_if_its_body_was_not_sent(site
     site.faults[first] = dying_before(site, first, b"unpack ok")
     told = re.search(
         r"\x03outcome unknown, transaction (\S+);",
-        (await push(site, push_body("two"), agent="other")).body.decode(),
+        (await push(site, push_body("two"))).body.decode(),
     )
     assert site.forwarded == [first]
     assert (await call(site, "GET", f"/transactions/{told[1]}")).json["outcome"] == "committed"
@@ -270,65 +270,6 @@ async def test_a_push_not_from_git_is_retried_only_if_its_body_was_not_sent(site
     refused = await push(site, push_body("four"))
     assert b"\x03no node" in refused.body
     assert (await call(site, "GET", f"/repos/{WEB}")).status == 503, "silence is not absence"
-
-
-def dying_after_the_body(site, node):
-    """Returns a fault that kills the node's server before the node has seen the request."""
-
-    async def fault(app, scope, receive, send):
-        while (await receive()).get("more_body"):
-            pass
-        site.cuts[node].set()
-        await asyncio.Future()
-
-    return fault
-
-
-@pytest.mark.parametrize("committed", [False, True])
-async def test_a_push_from_git_is_written_once_by_the_next_voter_if_its_voter_is_lost(
-    site, committed
-):
-    first, second, _ = site.voters
-    site.forwarded.clear()
-    site.faults[first] = (
-        dying_before(site, first, b"unpack ok") if committed else dying_after_the_body(site, first)
-    )
-    assert meaning((await push(site, push_body("topic"))).body)[0] is Fate.ACKNOWLEDGED
-    assert site.forwarded == [first, second]
-    assert "topic" in await branches(site)
-    assert (await call(site, "GET", f"/repos/{WEB}", node=second)).json["version"] == 3
-
-
-async def test_a_push_from_git_is_unknown_if_its_voter_is_lost_and_the_others_refuse_it(
-    site, monkeypatch
-):
-    async def replaced(*_, **__):
-        return False
-
-    first, *others = site.voters
-    for other in others:
-        monkeypatch.setattr(site.cluster[other].service.routing, "pin", replaced)
-    site.faults[first] = dying_before(site, first, b"unpack ok")
-    assert b"\x03outcome unknown" in (await push(site, push_body("topic"))).body
-
-
-async def test_a_push_is_not_sent_to_a_third_voter_and_no_single_transaction_is_said_to_decide(
-    site,
-):
-    site.forwarded.clear()
-    for voter in site.voters[:2]:
-        site.faults[voter] = dying_after_the_body(site, voter)
-    assert b"another copy of this push may commit" in (await push(site, push_body("topic"))).body
-    assert site.forwarded == site.voters[:2]
-
-
-async def test_a_push_that_is_too_large_to_keep_is_unknown_if_its_voter_is_lost(site, monkeypatch):
-    monkeypatch.setattr("api.forwarding.http.KEPT_BYTES_MAX", 100)
-    first, *_ = site.voters
-    site.forwarded.clear()
-    site.faults[first] = dying_after_the_body(site, first)
-    assert b"\x03outcome unknown" in (await push(site, push_body("topic"))).body
-    assert site.forwarded == [first]
 
 
 def cut_off(site, node):
@@ -736,14 +677,12 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
         site.cluster.network.cut.clear()
         await until(lambda: not peers.suspected, every_s=0.02)
 
-        for voter in site.voters[:2]:
+        for voter, url in zip(site.voters, (ssh, http), strict=False):
             site.faults[voter] = dying_before(site, voter, b"unpack ok")
-        pushed = await run("push", ssh, "main:over-ssh", ok=False)
-        assert "outcome unknown, transaction" in pushed.err
-        assert "rejected" not in pushed.err
-        await run("push", http, "main:over-http")
-        assert site.forwarded[-2:] == site.voters[1:]
-        assert {"over-ssh", "over-http"} <= await branches(site)
+            pushed = await run("push", url, f"main:{voter}", ok=False)
+            assert "outcome unknown, transaction" in pushed.err
+            assert "rejected" not in pushed.err
+            assert voter in await branches(site)
 
 
 @pytest.mark.slow

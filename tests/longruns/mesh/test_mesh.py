@@ -5,7 +5,6 @@ from contextlib import ExitStack
 
 import pytest
 
-from api.forwarding.http import KEPT_BYTES_MAX
 from node.client.rest import request
 from node.command.local.rabbitmq import server_script
 from tests.longruns.mesh.envoy import PROGRAM
@@ -128,14 +127,13 @@ def check_kill(mesh, traffic, voter, outsider):
 
 
 def check_death_after_deciding(mesh, traffic, voter, outsider):
-    """The sidecar's 503 is no refusal if it answers a push that the node has taken.
-    The push is too large for the forwarder to repeat it at another voter."""
+    """The sidecar's 503 is no refusal if it answers a push that the node has taken."""
     victim = mesh.pods[voter]
     victim.start_node(GITQUORUM_FAULT_POINTS='["before-commit-sent"]')
     victim.wait_ready()
 
     def failed_push():
-        sent = traffic.send(mesh.route(outsider), Job("push", 2 * KEPT_BYTES_MAX))
+        sent = traffic.send(mesh.route(outsider), Job("push", 200))
         return None if sent.ok else sent
 
     lost = wait(failed_push, what="a push is forwarded to the node that then dies")

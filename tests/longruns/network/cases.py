@@ -176,6 +176,9 @@ def black_hole(trial):
     trial.sick = trial.voters[2]
     trial.faults.lose_large_packets(trial.sick, 1300)
     _work_beside_sick_node(trial)
+    # The first large request reveals the fault. A forwarder never sends a push to a second voter.
+    lost = f"node-{trial.sick}, which stores this repository, stopped answering"
+    trial.refusable += [each for each in trial.traffic.requests if lost in each.said][:1]
     # Once every connection is stuck behind a large packet, the node looks like a frozen one.
     trial.check_doctor("black hole", "probably lost", "it is frozen, or large packets are lost")
 
