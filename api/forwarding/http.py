@@ -23,6 +23,7 @@ from starlette.requests import ClientDisconnect
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from api.authorization import PROBES
+from api.forwarding.forwarded_body import END, ForwardedBody
 from api.forwarding.upstream import (
     CONTEXT_HEADER,
     OFFER_HEADER,
@@ -75,7 +76,6 @@ _IN_A_PATH = "/:@!$&'()*+,;=\\"
 They include the backslash, because voters refuse ``%5C``."""
 _LOCAL_READ = CONSISTENCY_HEADER.lower().encode(), b"local"
 """A client that sends this header wants this node's copy, however old it is."""
-_END: Message = {"type": "http.request", "body": b"", "more_body": False}
 
 
 class _StartOver(Exception):
@@ -180,22 +180,15 @@ class HttpForwarding:
         headers = [pair for pair in scope["headers"] if pair[0] != b"host"]
         if context.host is not None:
             headers.append((b"host", context.host.encode("latin-1")))
-        withheld = any(name == b"expect" for name, _ in headers)
-        answered = False
-
-        async def receive_body() -> Message:
-            nonlocal withheld
-            never_comes = withheld and answered
-            withheld = False
-            return _END if never_comes else await receive()
+        body = ForwardedBody(receive, withheld=any(name == b"expect" for name, _ in headers))
+        request.await_body = body.require
 
         async def send_answer(message: Message) -> None:
-            nonlocal answered
             starts = message["type"] == "http.response.start"
             if starts and message["status"] != HTTPStatus.MISDIRECTED_REQUEST:
                 accepted = (SIGNATURE_HEADER.encode(), b"accepted")
                 message = {**message, "headers": [*message["headers"], accepted]}
-            answered = True
+            body.answered = True
             await send(message)
 
         original = {
@@ -210,7 +203,7 @@ class HttpForwarding:
             "forwarded": request,
             SITE: context.site or self._config.public_url,
         }
-        return original, receive_body, send_answer
+        return original, body.receive, send_answer
 
 
 def _only_reads(scope: Scope) -> bool:
@@ -291,7 +284,7 @@ class _Body:
         """Returns a ``receive`` function that yields the body from its start again."""
         waiting: list[Message] = []
         if self.kept or self.ended:
-            waiting.append({**_END, "body": bytes(self.kept), "more_body": not self.ended})
+            waiting.append({**END, "body": bytes(self.kept), "more_body": not self.ended})
 
         async def receive() -> Message:
             return waiting.pop() if waiting else await self.next()

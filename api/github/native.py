@@ -2,7 +2,7 @@
 
 The idempotency key is stored with the push. Each attempt reads the branch, searches for the key,
 and then updates the branch by compare-and-set. If two attempts share a key, the later attempt
-either finds the earlier push, or loses the race and retries.
+either finds the earlier push, or is rejected by the coordinator (D6) and retries.
 """
 
 from hashlib import sha256

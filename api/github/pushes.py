@@ -38,7 +38,13 @@ UNKNOWN = ProblemType(
 """Replaces the native API's 202 for an unknown outcome, because GitHub's clients would treat a 202
 as success."""
 
-_STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MOVED)
+_STALE = (
+    Reason.REF_MOVED,
+    Reason.REF_EXISTS,
+    Reason.REF_ABSENT,
+    Reason.HEAD_MOVED,
+    Reason.SEARCH_OUTDATED,
+)
 
 Build = Callable[[RefName, str], Awaitable[CallResult]]
 """Takes a ref and its current value, which is empty for a missing ref.
@@ -53,7 +59,8 @@ async def update_ref(
     req: ApiRequest, ref: RefName | None, build: Build, key: Callable[[], str | None] = lambda: None
 ) -> tuple[CallResult, Outcome | None]:
     """Updates ``ref`` (or the default branch) by compare-and-set.
-    The outcome is ``None`` if the ref is already up to date."""
+    The outcome is ``None`` if the ref is already up to date.
+    With a ``key``, ``build`` must search for it up to the version of ``req.register``."""
     repository = await req.target()
     async with req.backend.turns.turn(RepoId(f"{repository.key} {ref}"), req.client):
         for attempt in range(1, TRIES + 1):
@@ -131,7 +138,8 @@ async def _push(
     req: ApiRequest, commands: Sequence[Command], result: CallResult, key: str | None
 ) -> Outcome:
     """Pushes the objects.
-    Returns a rejected outcome only if the ref has moved; other rejections raise ``Problem``."""
+    Returns a rejected outcome only if the caller's read is outdated. Other rejections raise
+    ``Problem``."""
     pack = _chunks(result.pack or EMPTY_PACK)
     stores = None if commands else Oid(result.oid)
     output = _HookOutput()
@@ -139,6 +147,8 @@ async def _push(
         name = await req.target()
         txn = take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
+        if key:
+            request = replace(request, searched_to=req.register.position.version)
         outcome = await req.service.pushes.push(request, req.by)
 
     if outcome.kind is OutcomeKind.REJECTED:

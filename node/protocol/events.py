@@ -105,6 +105,9 @@ class Submitted:
     list_version: int | None = None
     """The version of the repository list used to check the request.
     A newer name or state change rejects the request (N5)."""
+    searched_to: int | None = None
+    """The version up to which history lacks the request's idempotency key.
+    A later change with that key rejects the request (D6)."""
     tries: int = 1
     """The number of the request's next attempt.
     It exceeds 1 if another node has already proposed the request (C6)."""

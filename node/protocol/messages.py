@@ -368,6 +368,10 @@ class Delegate(Struct, frozen=True):
     in_round: int | Unset = UNSET
     """See ``Submitted.in_round``.
     It is set only from level 3, because an older node would ignore it."""
+    searched_to: int | Unset = UNSET
+    """See ``Submitted.searched_to``. Releases before 0.8.0 ignore it."""
+    nonce: str | Unset = UNSET
+    """The receiver's ``Status.nonce``, if the sender is no voter (D7)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -674,6 +678,8 @@ class Query:
     repository: RepoId
     committed: Position | Unset = UNSET
     """Same as ``Claim.committed``."""
+    wants_nonce: Literal[True] | Unset = UNSET
+    """Set if the sender is about to pass a request to the receiver (D7)."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)
@@ -707,6 +713,8 @@ class Status:
     waiting for it (C14)."""
     code: str | Unset = UNSET
     """The code of ``set_aside``, if it has one. Older nodes drop it (U2)."""
+    nonce: str | Unset = UNSET
+    """Admits one ``Delegate`` message to this process (D7). Releases before 0.8.0 issue none."""
 
 
 @dataclass(frozen=True, slots=True)

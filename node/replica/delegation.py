@@ -33,6 +33,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.transit import carried
+from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView, Storage
 
 PROBE_S = 1.0
@@ -85,11 +86,12 @@ async def delegate_to_voter(
     repository = register.repository
     _, _, attempt = refusal.txn.partition(".")
     message = _message(store, register, replace(submitted, tries=int(attempt or 1)))
+    probe = Query(repository, wants_nonce=True)
     voters = register.voters
     problems = dict[NodeId, str]()
     while peer := _next(cluster, register, voters, problems):
         try:  # probe first: sending to a dead voter would turn a safe retry into an unknown outcome
-            status = await cluster.peers.request(peer, Query(repository), timeout_s=PROBE_S)
+            status = await cluster.peers.request(peer, probe, timeout_s=PROBE_S)
         except TransportError as error:
             problems[peer] = str(error)
             continue
@@ -99,6 +101,7 @@ async def delegate_to_voter(
             problems[peer] = "is not a voter"
             continue
 
+        message = structs.replace(message, nonce=status.nonce)
         try:
             reply = await _send_despite_outage(
                 config, cluster.peers, peer, message, voters, is_withdrawn
@@ -133,6 +136,7 @@ def _message(store: ObjectStore, register: Register, submitted: Submitted) -> De
         after=submitted.after,
         judged_head=submitted.judged_head,
         list_version=submitted.list_version,
+        searched_to=UNSET if submitted.searched_to is None else submitted.searched_to,
     )
 
 

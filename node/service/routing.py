@@ -8,7 +8,7 @@ accepts. A request is never forwarded twice.
 
 import asyncio
 import math
-from collections.abc import AsyncGenerator, Iterable, Sequence
+from collections.abc import AsyncGenerator, Awaitable, Callable, Iterable, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from hashlib import sha256
@@ -369,6 +369,8 @@ class RoutedRequest:
     """The region of the outpost that serves the request."""
     pinned: set[tuple[RepoId, bool]] = field(default_factory=set)
     """The pinned repositories, each with a flag that says whether it was pinned only for a read."""
+    await_body: Callable[[], Awaitable[None]] | None = None
+    """Waits until the forwarding node has begun to send the body. See ``require_sole_copy``."""
     ended: bool = False
     """Whether the request is over.
     Tasks and connections that outlive the request still see this object in their context."""
@@ -427,6 +429,14 @@ async def require_local(repository: RepoId, *, read: bool = False) -> None:
     elsewhere = request.to_stand_in()
     if elsewhere:
         raise elsewhere
+
+
+async def require_sole_copy() -> None:
+    """Ends the request if the forwarding node may have sent it to another voter too (D7).
+    It may do so until it sends the body, and some handlers never read that."""
+    request = current()
+    if request and request.await_body:
+        await request.await_body()
 
 
 def allow_stand_in(*, for_repository: bool = True) -> None:

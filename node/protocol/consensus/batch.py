@@ -8,6 +8,7 @@ change, and so do uploads. Any other request gets its own change.
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 
+from node.protocol.consensus.recent_keys import RecentKeys
 from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import (
@@ -107,9 +108,10 @@ class Batch:
     left: list[Pending] = field(default_factory=list)
 
 
-def form(register: Register, queue: Sequence[Pending]) -> Batch:
+def form(register: Register, queue: Sequence[Pending], keys: RecentKeys | None = None) -> Batch:
     """Combine requests from ``queue`` into a change of ``register``, in order of arrival, until the
-    change is full."""
+    change is full. Without ``keys``, no earlier idempotency key is known."""
+    keys = keys or RecentKeys(register.position.version)
     batch = Batch()
     draft = Draft(register.refs, register.head)
     requests: list[Request] = []
@@ -121,6 +123,11 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         asked = pending.submitted
         if asked.list_version is not None and asked.list_version < register.labeled:
             batch.rejected.append((pending, Reason.RELABELED.sentence()))
+            continue
+        # No search can change the answer to the creation of an existing repository.
+        is_taken = asked.kind is ChangeKind.CREATE and register.exists
+        if keys.outdate(asked) and not is_taken:
+            batch.rejected.append((pending, Reason.SEARCH_OUTDATED.sentence()))
             continue
 
         if asked.kind not in _SHARED or pending.alone:
@@ -149,7 +156,11 @@ def form(register: Register, queue: Sequence[Pending]) -> Batch:
         mixes_formats = register.takes_any_format and register.refuses_packs(
             [pack for each in (*requests, asked.request) for pack in each.packs]
         )
-        if requests and (full or asked.kind is not kind or mixes_formats):
+        # A second copy waits for the outcome of the first (D6).
+        repeats = asked.searched_to is not None and any(
+            each.key == asked.request.key for each in requests
+        )
+        if requests and (full or asked.kind is not kind or mixes_formats or repeats):
             batch.left += queue[n:]
             break
 

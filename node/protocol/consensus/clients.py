@@ -23,6 +23,7 @@ from node.protocol.consensus.batch import Batch, Pending, form
 from node.protocol.consensus.outcome import OutcomeKind, Shortfall
 from node.protocol.consensus.proposal import Proposal, outcome, refusal, shortfall
 from node.protocol.consensus.reach import Reach
+from node.protocol.consensus.recent_keys import RecentKeys
 from node.protocol.effects import Answer
 from node.protocol.events import Committed
 from node.protocol.messages import Vote
@@ -177,7 +178,9 @@ class Clients:
         answers += self.fail_fast()
         return answers
 
-    def next_batch(self, register: Register, now: float) -> tuple[Batch, list[Answer]]:
+    def next_batch(
+        self, register: Register, keys: RecentKeys, now: float
+    ) -> tuple[Batch, list[Answer]]:
         """Forms the next change from the queue, and refuses requests that cannot join it (C1)."""
         least_s = self._timing.prepare_s * 0.2
         answers = self._refuse_withdrawn()
@@ -190,7 +193,7 @@ class Clients:
         for pending in fresh:
             if pending.submitted.request.update_count > self._timing.updates_in_time:
                 pending.alone = True
-        batch = form(register, fresh)
+        batch = form(register, fresh, keys)
         self._queue = batch.left
         answers += (
             self.refuse(pending, reason, OutcomeKind.REJECTED) for pending, reason in batch.rejected

@@ -36,6 +36,7 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.promises import Promises
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
+from node.protocol.consensus.recent_keys import RecentKeys
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.consensus.turns import Turns
 from node.protocol.effects import (
@@ -133,6 +134,7 @@ class Coordinator:
         self._timing = timing
         self._reach = Reach(me, register.voters, quorum_rule)
         self._clients = Clients(self._reach, timing)
+        self._keys = RecentKeys(register.position.version)
         self._activity = Activity(self._reach, timing)
         self._delegations = Delegations(self._clients, self._reach, self._activity, timing)
         self._turns = Turns(self._reach, self._clients, self._activity, timing, spread)
@@ -425,7 +427,7 @@ class Coordinator:
 
     def _issue_next(self, now: float) -> None:
         """Propose one change with all waiting requests that fit into it (C1)."""
-        batch, refusals = self._clients.next_batch(self.register, now)
+        batch, refusals = self._clients.next_batch(self.register, self._keys, now)
         self._out += refusals
         change = batch.change
         if change is None:
@@ -891,6 +893,8 @@ class Coordinator:
     def _on_committed(self, event: Committed, now: float) -> None:
         if event.change.base != self.register.position:
             self._out += self._delegations.on_skipped()
+            self._keys = RecentKeys(event.change.base.version)
+        self._keys = self._keys.after(event.change)
         self._delegations.on_committed(event, now)
 
         before = self.register.voters

@@ -34,6 +34,7 @@ from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.replica.parts import ClusterView, Environment, Storage
 from node.service.access.authorizer import Access
@@ -42,6 +43,7 @@ from node.service.write.command import Command, PushRequest
 from node.service.write.push import Pushes, as_stream
 from node.service.write.pusher import Pusher
 from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
 
 TRIES = 20
@@ -66,7 +68,7 @@ log = structlog.get_logger()
 
 
 class NotWritten(ReadUnavailable):
-    """A write was aborted, or its outcome is unknown."""
+    """A write was aborted, its outcome is unknown, or the search for its key is outdated."""
 
     def __init__(self, outcome: Outcome) -> None:
         unknown = (
@@ -109,7 +111,12 @@ class ListWriter:
         self._changed.set()
 
     async def write(
-        self, actor: str, admit: Admit, tags: Tags, old: Mapping[RefName, Ref]
+        self,
+        actor: str,
+        admit: Admit,
+        tags: Tags,
+        old: Mapping[RefName, Ref],
+        unused: UnusedKey | None = None,
     ) -> Outcome:
         """Write ``tags`` atomically.
         The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
@@ -127,6 +134,8 @@ class ListWriter:
             for tag, content in tags.items()
             if content is not None or tag in old
         ]
+        key = unused.key if unused else None
+        searched_to = unused.searched_to if unused else None
         # No pack is needed, so git is not run.
         if oids and all(self._is_stored(oid, old) for oid in oids.values()):
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
@@ -136,15 +145,30 @@ class ListWriter:
                 self._env.config.me,
                 self._env.clock.wall_ms(),
                 updates,
+                key=key,
             )
             return await self._writes.submit(
-                WriteRequest(ChangeKind.UPDATE, ACCESS_REPOSITORY, request, admit, atomic=True)
+                WriteRequest(
+                    ChangeKind.UPDATE,
+                    ACCESS_REPOSITORY,
+                    request,
+                    admit,
+                    atomic=True,
+                    searched_to=searched_to,
+                )
             )
         if not old:
             # REJECTED only means that the register already exists.
             await self._writes.make(ACCESS_REPOSITORY, actor, admit)
         return await self._pushes.run(
-            PushRequest(ACCESS_REPOSITORY, commands, as_stream(pack), atomic=True),
+            PushRequest(
+                ACCESS_REPOSITORY,
+                commands,
+                as_stream(pack),
+                atomic=True,
+                key=key,
+                searched_to=searched_to,
+            ),
             Pusher(actor, admit),
         )
 
@@ -155,7 +179,11 @@ class ListWriter:
         return known is not None and refs.get(known[0]) == Ref(oid)
 
     async def change(
-        self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always
+        self,
+        actor: str,
+        edit: Callable[[AccessState], Tags],
+        admit: Admit = always,
+        unused: UnusedKey | None = None,
     ) -> Outcome | None:
         """Apply ``edit`` to the newest records, write the result, and read it back. Return ``None``
         if nothing changes.
@@ -169,7 +197,7 @@ class ListWriter:
             tags = edit(self._access.stored)
             if all(content is None and tag not in old for tag, content in tags.items()):
                 return None
-            outcome = await self.write(actor, admit, tags, old)
+            outcome = await self.write(actor, admit, tags, old, unused)
             if outcome.position is not None:
                 try:
                     await self._access.load(outcome.position.version)
@@ -178,7 +206,7 @@ class ListWriter:
                         outcome.with_reason(error.sentence, OutcomeKind.UNKNOWN)
                     ) from error
                 return outcome
-            if outcome.kind is not OutcomeKind.REJECTED:
+            if outcome.kind is not OutcomeKind.REJECTED or outcome.code is Reason.SEARCH_OUTDATED:
                 raise NotWritten(outcome)
         raise Busy(
             "cannot save the change: other requests keep changing the same records; try again"

@@ -10,6 +10,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.events import Submitted
 from node.protocol.messages import Delegate, Delegated
 from node.protocol.model.ids import NodeId, TxnId
+from node.protocol.unset import UNSET
 from node.replica.delegation import STAGE_S
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
@@ -21,8 +22,9 @@ REMEMBERED_S = 2 * STAGE_S
 """How long an answer is cached for duplicate messages.
 A sender resends a message only right after a connection breaks, or after a short outage."""
 
-_Attempt = tuple[NodeId, TxnId, int]
-"""The sender, the request, and the number of its attempt."""
+_Attempt = str | tuple[NodeId, TxnId, int]
+"""A nonce. A release before 0.8.0 sends none, so its message is known by the sender, the request,
+and the number of its attempt."""
 
 
 class DelegatedWrites:
@@ -45,13 +47,25 @@ class DelegatedWrites:
         self._disk = disk
         self._tasks = tasks
         self._answers = BoundedDict[_Attempt, asyncio.Task[Delegated]](REMEMBERED_MAX)
+        self._unused_nonces = BoundedDict[str, None](REMEMBERED_MAX)
+
+    def issue_nonce(self) -> str:
+        """Returns a value with which this process takes one request (D7)."""
+        nonce = self._env.entropy.txn_id()
+        self._unused_nonces[nonce] = None
+        return nonce
 
     async def coordinate(self, sender: NodeId, message: Delegate) -> Delegated:
-        """Coordinate a delegated request. A repeated message gets the same answer as the first."""
+        """Coordinate a delegated request. A repeated message gets the same answer as the first,
+        or ``unknown`` if this process does not remember that answer."""
         if message.in_round:
             return await self._take_delegation(sender, message, message.in_round)
-        key = sender, message.request.txn, message.tries
+        key = message.nonce or (sender, message.request.txn, message.tries)
         if key not in self._answers:
+            if message.nonce:
+                if message.nonce not in self._unused_nonces:
+                    return _possibly_taken(message)
+                del self._unused_nonces[message.nonce]
             self._answers[key] = self._tasks.spawn(self._coordinate(sender, message))
             asyncio.get_running_loop().call_later(REMEMBERED_S, self._answers.pop, key, None)
         return await asyncio.shield(self._answers[key])
@@ -89,6 +103,7 @@ class DelegatedWrites:
             after=message.after,
             judged_head=message.judged_head,
             list_version=message.list_version,
+            searched_to=None if message.searched_to is UNSET else message.searched_to,
             tries=message.tries,
         )
 
@@ -97,11 +112,9 @@ class DelegatedWrites:
         # Every accepted request already has a record.
         known = await self._storage.journal.transaction(request.txn)
         if known is not None and known.outcome is not OutcomeKind.ABORTED:
-            reason = (
-                "the voter has already received this request; "
-                "look up the transaction for its outcome"
-            )
-            return Delegated(Outcome(OutcomeKind.UNKNOWN, request.txn, reason=reason))
+            is_resubmission = message.nonce and known.outcome is OutcomeKind.REJECTED
+            if not is_resubmission:
+                return _possibly_taken(message)
         try:
             with self._storage.store.files.kept(request.lfs.adds if request.lfs else ()):
                 async with asyncio.timeout(STAGE_S):
@@ -137,3 +150,10 @@ class DelegatedWrites:
             if problem:
                 return problem
         return await replica.packs.stage(request.packs, (sender,), message.packs, to_memory=True)
+
+
+def _possibly_taken(message: Delegate) -> Delegated:
+    reason = (
+        "the voter may have received this request before; look up the transaction for its outcome"
+    )
+    return Delegated(Outcome(OutcomeKind.UNKNOWN, message.request.txn, reason=reason))

@@ -1,7 +1,7 @@
 """Passes each direct HTTP request from a peer to the component that answers it."""
 
 from collections.abc import AsyncIterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import assert_never
 
 from node.hooks.sender import Sender
@@ -31,6 +31,7 @@ from node.protocol.messages import (
     SnapshotWanted,
     Stage,
     StageFile,
+    Status,
     Summaries,
     Transaction,
     TreeHashes,
@@ -71,10 +72,8 @@ class PeerService:
                 )
             case LinkProbe():
                 return await self.network.answer(sender, message)
-            case Query(repository) if self.fence.unrestored(repository):
-                return await self.rejoins.abstain(repository)
             case Query():
-                return await self.history.status(sender, message)
+                return await self._status(sender, message)
             case Keepalives():
                 return self.history.keepalives(sender, message)
             case MakeCopy():
@@ -116,6 +115,15 @@ class PeerService:
             case Download() | DownloadFile():
                 raise TypeError("a download is answered by on_download")
         assert_never(message)
+
+    async def _status(self, sender: NodeId, query: Query) -> Status:
+        if self.fence.unrestored(query.repository):
+            status = await self.rejoins.abstain(query.repository)
+        else:
+            status = await self.history.status(sender, query)
+        if query.wants_nonce:
+            return replace(status, nonce=self.delegated.issue_nonce())
+        return status
 
     async def on_voucher(self, voucher: bytes) -> bytes | None:
         return await self.vouchers.check(voucher)

@@ -39,13 +39,12 @@ from node.ports.errors import (
     AccessRefused,
     Busy,
     NodeError,
-    ReadRefused,
     ReadUnavailable,
     RepositoryAbsent,
 )
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
-from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.ids import RefName, RepoId, digest_of
 from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
@@ -59,6 +58,8 @@ from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
 from node.service.routing import require_local
 from node.service.write.quotas import QuotaService
+from node.service.write.request import Admit
+from node.service.write.unused_key import SEARCHES_MAX, UnusedKey, with_current_search
 from node.service.write.writes import Writes
 
 NAMESAKES_MAX = 8
@@ -68,6 +69,13 @@ TRASH_DAYS_MAX = 3650
 UNUSED_CHANGES = 2
 """The history of a repository that was never used has only its creation and the label of its
 deletion."""
+
+_Edit = Callable[[AccessState], Tags]
+_Holder = tuple[RepoId, Listing | None]
+
+
+class _SearchOutdated(Exception):
+    """The name has changed hands since history was searched for an idempotency key."""
 
 
 class NameService:
@@ -131,13 +139,11 @@ class NameService:
                         name, by=by, head=head, key=key, parent=source, object_format=object_format
                     )
             actor = (await admit()).name
-            done = await self._done_before(ChangeKind.CREATE, name, key)
+            restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
+            reservation = partial(self._reservation, name, parent, home, writer, restores)
+            done = await self._reserve_once(name, key, reservation, actor, admit)
             if done:
                 return done
-            restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
-            await self.transitions.change(
-                actor, await self._reservation(name, parent, home, writer, restores), admit
-            )
         except (Busy, AccessRefused):
             raise
         except NodeError as error:  # a list entry alone does not create a repository
@@ -157,6 +163,33 @@ class NameService:
             return replace(outcome, reason=outcome.code.sentence(found))
         return with_notes(outcome, wiki_edits.adopted(self._access.state, name))
 
+    async def _reserve_once(
+        self,
+        name: RepositoryName,
+        key: str | None,
+        reservation: Callable[[], Awaitable[_Edit]],
+        actor: str,
+        admit: Admit,
+    ) -> Outcome | None:
+        """Reserves the name, or returns the outcome of an earlier creation with this key.
+        The search for the key holds only for as long as the name has the same last holder (D6)."""
+
+        def if_unchanged(searched: _Holder, reserve: _Edit, access: AccessState) -> Tags:
+            if key is not None and _last_holder(access.lists, name) != searched:
+                raise _SearchOutdated
+            return reserve(access)
+
+        for _ in range(SEARCHES_MAX):
+            searched = _last_holder(self._catalog.lists, name)
+            done = await self._done_before(ChangeKind.CREATE, name, key)
+            if done:
+                return done
+            edit = partial(if_unchanged, searched, await reservation())
+            with suppress(_SearchOutdated):
+                await self.transitions.change(actor, edit, admit)
+                return None
+        raise Busy(f"other requests keep creating and deleting {name}; try again")
+
     async def _reservation(
         self,
         name: RepositoryName,
@@ -164,7 +197,7 @@ class NameService:
         home: str,
         writer: Who | None,
         restores: bool,
-    ) -> Callable[[AccessState], Tags]:
+    ) -> _Edit:
         """Returns the edit that reserves the name. A fork is placed on its parent's nodes. If the
         name was used before, the new repository is placed on the old repository's nodes, because
         those nodes store the earlier idempotency keys. ``writer`` is the caller, if it is not an
@@ -269,19 +302,26 @@ class NameService:
                 access, who, name.key, self.transitions.step("erased", listing, actor, key)
             )
 
+        async def search_and_write() -> Outcome:
+            unused = None
+            if key is not None:
+                await self._catalog.refresh()
+                # The list orders deletions, so it gets a key too (D6).
+                list_key = f"delete {digest_of(requested_name(name).key, key)}"
+                unused = UnusedKey(list_key, self._catalog.version)
+            done = await self._done_before(ChangeKind.DELETE, requested_name(name), key)
+            if done:
+                return done
+            await self._check_exists(name)
+            return await self._decided(name.key, who, edit, admit, unused)
+
         try:
             await self._writer.prepare()
             if not self._catalog.enabled and (permanent or not self._writer.wants_trash):
                 with self._writer.unlisted():
                     return await self._edits.delete(name, by=by, key=key)
             await self._writer.enable(actor)
-            if key is not None:
-                await self._catalog.refresh()
-            done = await self._done_before(ChangeKind.DELETE, requested_name(name), key)
-            if done:
-                return done
-            await self._check_exists(name)
-            return await self._decided(name.key, who, edit, admit)
+            return await with_current_search(search_and_write)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
@@ -447,8 +487,9 @@ class NameService:
         who: Who,
         edit: Callable[[AccessState], Followed],
         admit: Callable[[], Awaitable[Who]],
+        unused: UnusedKey | None = None,
     ) -> Outcome:
-        outcome = await self._transition(repository, who, edit, admit)
+        outcome = await self._transition(repository, who, edit, admit, unused)
         assert outcome is not None, "a change of state is always written"
         return outcome
 
@@ -458,6 +499,7 @@ class NameService:
         who: Who,
         edit: Callable[[AccessState], Followed],
         admit: Callable[[], Awaitable[Who]],
+        unused: UnusedKey | None = None,
     ) -> Outcome | None:
         """Writes and finishes a transition.
         If another node finishes it first, returns the outcome of the write instead."""
@@ -473,7 +515,7 @@ class NameService:
             return made.tags
 
         try:
-            written = await self.transitions.change(who.name, tags, admit)
+            written = await self.transitions.change(who.name, tags, admit, unused)
         except NotWritten as error:
             return error.outcome
         if written is None:
@@ -503,11 +545,8 @@ class NameService:
             if listing is None:
                 break
             # The list may be ahead of this node's copy.
-            if listing.last and listing.last.key == key:
-                with suppress(ReadRefused):
-                    await self._reads.read(
-                        RepositoryName.parse(repository), Consistency.LINEARIZABLE
-                    )
+            if listing.state != "abandoned" and (listing.last or kind is ChangeKind.DELETE):
+                await self._writes.catch_up(RepositoryName.parse(repository))
             done = await self._writes.done_before(kind, RepositoryName.parse(repository), key)
             if done:
                 return done
@@ -529,6 +568,11 @@ class NameService:
             reason=error.sentence,
             sent=False,
         )
+
+
+def _last_holder(lists: Lists, name: RepositoryName) -> _Holder:
+    repository = lists.id_of(name.key)
+    return repository, lists.get(repository)
 
 
 def _trashed(lists: Lists, repository: RepoId) -> Listing:

@@ -33,6 +33,7 @@ from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
 from node.service.admin.lists import TRIES, ListWriter
 from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
 
 ROUND_S = 5.0
@@ -76,13 +77,17 @@ class Transitions:
         return structs.replace(step, at_ms=max(step.at_ms, now.latest_ms))
 
     async def change(
-        self, actor: str, edit: Callable[[AccessState], Tags], admit: Admit = always
+        self,
+        actor: str,
+        edit: Callable[[AccessState], Tags],
+        admit: Admit = always,
+        unused: UnusedKey | None = None,
     ) -> Outcome | None:
         """Calls ``ListWriter.change``.
         If an earlier transition blocks the change, finishes that transition first."""
         for _ in range(TRIES):
             try:
-                return await self._writer.change(actor, edit, admit)
+                return await self._writer.change(actor, edit, admit, unused)
             except Unfinished as earlier:
                 await self.finish(earlier.repository)
         raise Busy("this repository is being renamed or deleted by other requests; try again")

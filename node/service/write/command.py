@@ -71,6 +71,8 @@ class PushRequest:
     wait: ClientWait = field(default_factory=ClientWait)
     key: str | None = None
     """The idempotency key."""
+    searched_to: int | None = None
+    """See ``Submitted.searched_to``."""
     arrival: Arrival | None = None
     """Set if the push came over HTTP, so that it may be the repeat of an earlier one (D1)."""
     stores: Oid | None = None

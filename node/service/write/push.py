@@ -431,6 +431,7 @@ class Pushes:
             inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline),
             after=push.deleted_at_version,
             judged_head=push.head,
+            searched_to=push.request.searched_to,
             root=push.request.stores,
             keeps_txn=push.request.txn is not None,
             revalidate=partial(self._prepare_again, push, quarantine),

@@ -35,6 +35,7 @@ from node.ports.errors import (
 )
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.consensus.recent_keys import PUSH_KEY_PREFIX
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.messages import HistoryEntry, PushQuery, PushReport
@@ -49,8 +50,6 @@ from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Arrival, Command, select
 from node.service.write.identical_pushes import IdenticalPushes, find_identical
 
-KEY_PREFIX = "push "
-"""The prefix of a push's idempotency key. Clients' keys never contain a space."""
 DIGEST_DIGITS = 24
 QUERY_TIMEOUT_S = 1.0
 """How long to wait for the report of a voter that answers no heartbeats."""
@@ -83,7 +82,8 @@ def key_of(client: str, commands: Iterable[Command], words: Iterable[bytes]) -> 
     """Returns a push's idempotency key.
     ``words`` are the client's capabilities and push options."""
     lines = (f"{command.old} {command.new} {command.ref}" for command in commands)
-    return KEY_PREFIX + digest_of(client, *lines, *(word.hex() for word in words))[:DIGEST_DIGITS]
+    digest = digest_of(client, *lines, *(word.hex() for word in words))
+    return PUSH_KEY_PREFIX + digest[:DIGEST_DIGITS]
 
 
 class Repeats:

@@ -30,6 +30,7 @@ class WriteRequest:
     inline_bytes: int = 0
     after: int | None = None
     judged_head: RefName | None = None
+    searched_to: int | None = None
     tries: int = 1
     list_version: int | None = None
     """Only for the node's own writes.

@@ -50,9 +50,11 @@ from node.replica.transactions.times import Stopwatch
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.read.reads import Consistency, Reads
+from node.service.routing import require_sole_copy
 from node.service.write.queued import QueuedWrite
 from node.service.write.repeats import Repeats
 from node.service.write.request import Admit, WriteRequest, always
+from node.service.write.unused_key import with_current_search
 
 SUBMISSIONS_MAX = 3
 """How often a request is submitted if the repository is renamed, or a garbage collection begins,
@@ -244,16 +246,16 @@ class Writes:
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        txn = self._env.entropy.txn_id()
-        try:
-            self._replicas.check()
+        async def search_and_write() -> Outcome:
+            searched_to = None
             if key is not None:
+                searched_to = (await self._replicas.get(name.key)).register.position.version
                 done = await self.done_before(kind, name, key)
                 if done is not None:
                     return done
 
             request = Request(
-                txn,
+                self._env.entropy.txn_id(),
                 actor,
                 self._env.config.me,
                 self._env.clock.wall_ms(),
@@ -262,18 +264,29 @@ class Writes:
                 parent=parent,
                 object_format=object_format or UNSET,
             )
-            outcome = await self.submit(WriteRequest(kind, name, request, admit, after=after))
+            write = WriteRequest(kind, name, request, admit, after=after, searched_to=searched_to)
+            outcome = await self.submit(write)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self.done_before(kind, name, key) or outcome
+            return outcome
+
+        try:
+            self._replicas.check()
+            return await with_current_search(search_and_write)
         except (Busy, AccessRefused):
             raise
         except NodeError as error:
-            return self._aborted(txn, error.sentence)
-        return outcome
+            return self._aborted(self._env.entropy.txn_id(), error.sentence)
 
     def _aborted(self, txn: TxnId, reason: str) -> Outcome:
         quorum = self._env.config.write_quorum
         return Outcome(OutcomeKind.ABORTED, txn, quorum, reason=reason, sent=False)
+
+    async def catch_up(self, name: RepositoryName) -> None:
+        """Brings this node's history up to date, if it is a voter. Raises ``ReadUnavailable``."""
+        if (await self._replicas.get(name.key)).votes:
+            with suppress(RepositoryAbsent):
+                await self._reads.read(name, Consistency.LINEARIZABLE)
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
         """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another
@@ -385,6 +398,7 @@ class Writes:
         by a garbage collection (K3). It also does so after withdrawing a request whose rights had
         to be confirmed again, and after a short outage (C8). All submissions share one time
         limit."""
+        await require_sole_copy()
         began_at = self._env.clock.now()
         retry = self._cluster.peers.outages.retry()
         checks_left = SUBMISSIONS_MAX - 1
@@ -556,6 +570,7 @@ class Writes:
             after=write.after,
             judged_head=write.judged_head,
             list_version=list_version,
+            searched_to=write.searched_to,
             tries=write.tries,
         )
 

@@ -35,6 +35,7 @@ from tests.support.cluster.brokers import ADMIN
 
 HOLD_S = (1.0, 5.0)
 SHORT_HOLD_S = (0.3, 4.0)
+LONG_HOLD_S = (11.0, 25.0)
 DEATH_WAIT_S = 25.0
 """How long to wait, once a node has started, for it to reach its enabled fault point."""
 ALARM_WAIT_S = 10.0
@@ -117,17 +118,22 @@ async def pause(scene: Scene) -> int:
     return await _paused(scene, scene.node())
 
 
+async def long_pause(scene: Scene) -> int:
+    """Pauses a node until its peers have given up the requests that they forwarded to it."""
+    return await _paused(scene, scene.node(), hold_s=LONG_HOLD_S)
+
+
 async def pause_majority(scene: Scene) -> int:
     return await _paused(scene, *scene.rng.sample(scene.cluster.at_home, 2))
 
 
-async def _paused(scene: Scene, *numbers: int) -> int:
+async def _paused(scene: Scene, *numbers: int, hold_s: tuple[float, float] = SHORT_HOLD_S) -> int:
     cluster = scene.cluster
     scene.victims.update(numbers)
     try:
         for number in numbers:
             cluster.pause(number)
-        await scene.hold(*SHORT_HOLD_S)  # wait first: a process stops only once it is scheduled
+        await scene.hold(*hold_s)  # wait first: a process stops only once it is scheduled
         processes = [cluster.nodes[number].process for number in numbers]
         struck = sum(
             psutil.Process(each.pid).status() == psutil.STATUS_STOPPED
@@ -676,6 +682,7 @@ KINDS = (
     Kind("kill", "nodes", kill),
     Kind("kill-majority", "nodes", kill_majority, times=1),
     Kind("pause", "nodes", pause),
+    Kind("long-pause", "nodes", long_pause, times=1),
     Kind("pause-majority", "nodes", pause_majority),
     Kind("die-before-decision", "nodes", dies_at(FaultPoint.BEFORE_DECISION)),
     Kind("die-before-commit-sent", "nodes", dies_at(FaultPoint.BEFORE_COMMIT_SENT)),

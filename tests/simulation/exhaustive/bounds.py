@@ -47,7 +47,8 @@ class Bound:
     the request. Suffix "p" adds a pack. Prefix "c" creates the repository. "h124" is a handover to
     nodes 1, 2 and 4. With suffix "s", the push arrives while its node is in doubt, and may be
     delegated (C9). "lookup" asks for the outcome of delegated pushes (C12). "announce" asks for the
-    refs, which starts an early claim (C13)."""
+    refs, which starts an early claim (C13). All pushes with prefix "k" share an idempotency key
+    (D6)."""
     budget: Budget
     crashers: tuple[int, ...] = (1,)
     """The nodes that may crash, at any point.
@@ -290,6 +291,42 @@ _TABLE = (
         apart=(1, 2),
         prompt=True,
         quick=True,
+    ),
+    Bound(
+        "key",
+        "two coordinators with a copy of one request each; any losses and copies; no timer",
+        3,
+        ((1, "k1"), (2, "k2")),
+        Budget(claims=2),
+        prompt=True,
+    ),
+    Bound(
+        "key-restart",
+        "two copies of one request reach 1, which crashes at any point and may start again",
+        3,
+        ((1, "k1"), (1, "k2")),
+        Budget(claims=2, crashes=1),
+        apart=(1, 3),
+        prompt=True,
+    ),
+    Bound(
+        "key-snapshot",
+        "1 has a copy of a request and a push; 2 has another copy, and may skip both by a snapshot",
+        3,
+        ((1, "k1"), (1, "t1"), (2, "k2")),
+        Budget(claims=2, snapshots=1),
+        apart=(1, 2),
+        prompt=True,
+    ),
+    Bound(
+        "key-handover",
+        "1 has a copy of a request, and replaces 3 by 4; 4 has another copy",
+        4,
+        ((1, "k1"), (1, "h124"), (4, "k2")),
+        Budget(claims=2),
+        first=3,
+        apart=(1, 3),
+        prompt=True,
     ),
     Bound(
         "snapshot-crash",

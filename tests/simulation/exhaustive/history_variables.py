@@ -24,7 +24,7 @@ from tests.simulation.exhaustive.actions import (
     RoundsEnded,
 )
 from tests.simulation.scenarios.invariants import Broken
-from tests.simulation.scenarios.values import stem
+from tests.simulation.scenarios.values import is_copy, stem
 
 
 @dataclass(frozen=True, slots=True)
@@ -97,6 +97,8 @@ class HistoryVariables:
                 raise Broken(
                     f"{txn} is in history twice, at versions {versions[stem(txn)]} and {version}"
                 )
+            if is_copy(txn) and sum(map(is_copy, versions)) > 1:
+                raise Broken(f"{txn} has the idempotency key of another committed request")
             if outcomes.get(TxnId(stem(txn))) in (OutcomeKind.ABORTED, OutcomeKind.REJECTED):
                 raise Broken(f"{txn} was answered aborted, and is committed")
             if txn in self.looked_up and self.ended is not None and version > self.ended:

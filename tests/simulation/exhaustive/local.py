@@ -133,6 +133,7 @@ from tests.simulation.scenarios.values import (
     sign,
     try_of,
     update,
+    with_key,
 )
 
 TIMING = Timing(hold_s=0.0, turn_s=0.0, grace_s=0.0)
@@ -526,7 +527,8 @@ class Step:
             return
         packs: tuple[PackRef, ...] = (pack(txn),) if txn.endswith("p") else ()
         request = Request(txn, "alice", self.local.me, 0, (update(txn, "-", txn),), packs=packs)
-        self._feed(Submitted(ChangeKind.UPDATE, request, FAR, may_delegate=txn.endswith("s")))
+        submitted = Submitted(ChangeKind.UPDATE, request, FAR, may_delegate=txn.endswith("s"))
+        self._feed(with_key(submitted))
 
     def _start(self) -> None:
         local = self.local

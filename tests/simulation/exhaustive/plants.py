@@ -341,6 +341,12 @@ _TABLE = (
         "push",
         named("promise_omits_a_doubt").planted,
     ),
+    Plant(
+        "key-forgotten",
+        "D6: a restarted coordinator trusts an earlier search for a key",
+        "key-restart",
+        named("forgotten_keys_count_as_unused").planted,
+    ),
 )
 
 PLANTS = {plant.name: plant for plant in _TABLE}

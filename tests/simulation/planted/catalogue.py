@@ -25,6 +25,7 @@ from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.rejoin import Rejoin
 from tests.simulation.planted.delegations import DELEGATIONS
 from tests.simulation.planted.handovers import HANDOVERS
+from tests.simulation.planted.keys import KEYS
 from tests.simulation.planted.networks import NETWORKS
 from tests.simulation.planted.packs import PACKS
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
@@ -1270,6 +1271,7 @@ CATALOGUE: tuple[Mutation, ...] = (
     *PACKS,
     *HANDOVERS,
     *DELEGATIONS,
+    *KEYS,
     *REGIONS,
     *SLOW_DISKS,
     *NETWORKS,

@@ -526,6 +526,31 @@ SCENARIOS: dict[str, str] = {
         run 0.2
         release
     """,
+    # k1 and k2 are copies of one request. k1 is committed and undone before k2 is submitted.
+    "late copy": """
+        cluster 3
+        push node-1 t1 main - a
+        push node-1 k1 topic - b
+        run 0.2
+        push node-1 t2 topic b -
+        run 0.2
+        push node-2 k2 topic - b
+    """,
+    # The same happens while node-2 is cut off, and it skips those versions.
+    "late copy after a snapshot": """
+        cluster 3
+        cut node-2
+        push node-1 t1 main - a pack
+        push node-1 k1 topic - b pack
+        run 0.2
+        push node-1 t2 topic b -
+        run 0.2
+        join node-1 j1
+        run 1
+        heal
+        run 3
+        push node-2 k2 topic - b
+    """,
     # node-1 commits t2, and deletes t2's branch in the same round. A duplicate of the delegation
     # then arrives.
     "delegation repeated": """

@@ -98,7 +98,16 @@ from tests.simulation.scenarios.membership import Membership
 from tests.simulation.scenarios.mover import Mover
 from tests.simulation.scenarios.reader import Answers, Reader
 from tests.simulation.scenarios.restorer import Restorer
-from tests.simulation.scenarios.values import POINTERS, REPOSITORY, file, pack, sign, stem, update
+from tests.simulation.scenarios.values import (
+    POINTERS,
+    REPOSITORY,
+    file,
+    pack,
+    sign,
+    stem,
+    update,
+    with_key,
+)
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.simulator import Simulator
@@ -302,6 +311,7 @@ class Node:
             after=after,
             list_version=listed,
         )
+        submitted = with_key(submitted)
         small = kind is ChangeKind.UPDATE and head is None and len(updates) == 1
         self.feed(replace(submitted, may_delegate=True) if sim.delegations and small else submitted)
 

@@ -8,7 +8,7 @@ names a violated one.
 * A change is on a quorum of disks when it is acknowledged, and it is in every voter's history at
   the end of the run.
 * A transaction id names one change. An aborted transaction never commits. No request commits twice,
-  even under a new id.
+  even under a new id. Of the requests with one idempotency key, at most one commits (D6).
 * An acceptor record never regresses, and a change is accepted only on top of the committed version
   (V2). Every promise and yes vote that a node has sent is still on its disk after any crash of that
   incarnation.
@@ -54,7 +54,7 @@ from tests.simulation.scenarios.conditions import Occasion
 from tests.simulation.scenarios.descriptions import names
 from tests.simulation.scenarios.disk import Disk
 from tests.simulation.scenarios.reference_model import ReferenceModel
-from tests.simulation.scenarios.values import stem
+from tests.simulation.scenarios.values import is_copy, stem
 
 if TYPE_CHECKING:
     from tests.simulation.scenarios.simulator import Simulator
@@ -290,6 +290,8 @@ class Invariants:
                 raise Broken(
                     f"{txn} is in history twice, at versions {first} and {position.version}"
                 )
+            if is_copy(txn) and sum(map(is_copy, self._in_history)) > 1:
+                raise Broken(f"{txn} has the idempotency key of another committed request")
             if stem(txn) in self._gone:
                 raise Broken(f"{txn} was answered aborted, and is committed")
             if position.version > self._closed.get(txn, position.version):

@@ -1,6 +1,7 @@
 """Small values for test clusters: a repository, its creation, pushes, packs, and signatures that
 need no key."""
 
+from dataclasses import replace
 from hashlib import sha1, sha256
 
 from node.protocol.effects import DelegateToOwner
@@ -22,6 +23,7 @@ from node.protocol.model.ids import (
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
+from node.protocol.unset import UNSET
 
 REPOSITORY = RepoId("alice/project")
 
@@ -91,6 +93,18 @@ def stem(txn: str) -> str:
     return txn.partition(".")[0]
 
 
+def is_copy(txn: str) -> bool:
+    """Whether the request is one of those that share an idempotency key (D6)."""
+    return txn.startswith("k")
+
+
+def with_key(submitted: Submitted) -> Submitted:
+    """Gives a copy its key. Its node searched history at the creation, and has stalled since."""
+    if not is_copy(submitted.request.txn):
+        return submitted
+    return replace(submitted, request=replace(submitted.request, key="k"), searched_to=1)
+
+
 def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
     """Returns the message of a delegation."""
     asked = effect.submitted
@@ -103,6 +117,7 @@ def delegate(effect: DelegateToOwner, committed: Position) -> Delegate:
         after=asked.after,
         list_version=asked.list_version,
         in_round=effect.in_round,
+        searched_to=asked.searched_to or UNSET,
     )
 
 
@@ -117,6 +132,7 @@ def from_peer(message: Delegate, deadline_at: float, patient_until: float = 0.0)
         list_version=message.list_version,
         tries=message.tries,
         in_round=message.in_round or None,
+        searched_to=message.searched_to or None,
     )
 
 

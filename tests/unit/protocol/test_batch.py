@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from node.protocol.consensus.batch import Pending, form
+from node.protocol.consensus.recent_keys import KEYS_MAX, RecentKeys
 from node.protocol.events import Submitted
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
 from node.protocol.model.change import (
@@ -269,3 +270,29 @@ def test_a_creation_is_rejected_if_its_client_has_not_seen_the_latest_deletion()
     assert form(absent, [Pending.of(asked)]).included
     (_, reason), *_ = form(replace(absent, deleted_at_version=6), [Pending.of(asked)]).rejected
     assert "deleted a moment ago" in reason
+
+
+def keyed(txn, key):
+    asked = submitted(txn, branch=txn)
+    request = replace(asked.request, key=key)
+    return Pending.of(
+        replace(asked, request=request, searched_to=ACCESS_REPOSITORY.position.version)
+    )
+
+
+def test_two_copies_of_a_request_do_not_share_a_change():
+    batch = form(ACCESS_REPOSITORY, [keyed("t1", "a"), keyed("t2", "b"), keyed("t3", "a")])
+    assert batch.change.txns == ("t1", "t2")
+    assert [each.txn for each in batch.left] == ["t3"]
+
+
+def test_a_copy_is_rejected_even_after_its_key_is_forgotten():
+    register = ACCESS_REPOSITORY
+    keys = RecentKeys(register.position.version)
+    for number in range(KEYS_MAX + 1):
+        change = form(register, [keyed(f"t{number}", f"key-{number}")], keys).change
+        register = register.applied(change)
+        keys = keys.after(change)
+        ((_, reason),) = form(register, [keyed("late", "key-0")], keys).rejected
+        assert reason_of(reason) is Reason.SEARCH_OUTDATED
+    assert len(keys.keys) == KEYS_MAX

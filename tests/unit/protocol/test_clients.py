@@ -9,6 +9,7 @@ from node.protocol.consensus.clients import QUEUE_MAX, Clients
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.consensus.proposal import Proposal, ProposalKind
 from node.protocol.consensus.reach import Reach
+from node.protocol.consensus.recent_keys import RecentKeys
 from node.protocol.effects import Answer
 from node.protocol.events import Committed
 from node.protocol.model.change import Change
@@ -46,7 +47,7 @@ def add(clients: Clients, *txns: str, deadline_at: float = DEADLINE) -> None:
 
 def propose(clients: Clients, now: float = 0.0) -> Proposal:
     """Forms the next change and marks it as accepted by this node."""
-    batch, answers = clients.next_batch(ACCESS_REPOSITORY, now)
+    batch, answers = clients.next_batch(ACCESS_REPOSITORY, RecentKeys(0), now)
     assert not answers
     assert batch.change is not None
     proposal = Proposal(
@@ -78,7 +79,7 @@ class TestQueue:
     def test_a_request_too_close_to_its_deadline_is_not_proposed(self, clients: Clients) -> None:
         add(clients, "late", deadline_at=0.1)
         add(clients, "t1")
-        batch, answers = clients.next_batch(ACCESS_REPOSITORY, 0.0)
+        batch, answers = clients.next_batch(ACCESS_REPOSITORY, RecentKeys(0), 0.0)
         assert [pending.txn for pending in batch.included] == ["t1"]
         assert told(answers) == [("late", OutcomeKind.ABORTED)]
 

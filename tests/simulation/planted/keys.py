@@ -1,0 +1,35 @@
+"""The planted bugs for idempotency keys (D6)."""
+
+from node.protocol.consensus.coordinator import Coordinator
+from node.protocol.consensus.recent_keys import RecentKeys
+from tests.simulation.planted.planting import Mutation, replaced, rewritten
+
+KEYS = (
+    Mutation(
+        "key_checked_only_on_arrival",
+        "D6",
+        "the coordinator rejects a request whose key was committed after its search",
+        (replaced(RecentKeys, "after", lambda keys, _: keys),),
+        scenario="late copy",
+    ),
+    Mutation(
+        "forgotten_keys_count_as_unused",
+        "D6",
+        "the coordinator rejects a request whose search is older than its own memory",
+        (rewritten(RecentKeys, "outdate", ("searched_to < self.since", "False")),),
+        scenario="late copy after a snapshot",
+    ),
+    Mutation(
+        "skipped_keys_count_as_unused",
+        "D6",
+        "a snapshot ends the coordinator's memory of keys",
+        (
+            rewritten(
+                Coordinator,
+                "_on_committed",
+                ("RecentKeys(event.change.base.version)", "self._keys"),
+            ),
+        ),
+        scenario="late copy after a snapshot",
+    ),
+)
