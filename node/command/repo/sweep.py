@@ -4,6 +4,7 @@ The nodes continue if the command is interrupted."""
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
+from dataclasses import asdict
 from typing import Annotated
 
 import typer
@@ -20,6 +21,8 @@ from node.client.writes import settled, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run, size_text
+from node.command.repo.remaining_copies import RemainingCopy, remaining_copies
+from node.common.text.printable import printable
 
 POLL_S = 0.5
 POLL_S_MAX = 15.0
@@ -38,8 +41,7 @@ AFTER_NOW = (
     "our ref'.\n"
     "Each node that is up deletes the old files after replaced_packs_keep_s (10 minutes); "
     "the others when they are back.\n"
-    "Clones and backups still have what was removed, and a clone can push it again. "
-    "If it was a password, change it."
+    "If you have removed a password, change it."
 )
 
 
@@ -103,8 +105,12 @@ def sweep(
             answer = get(url, f"{path}-preview?now={str(now).lower()}", PREVIEW_S)
         preview = preview_in(answer, failed, SweepPreview, required=dry_run)
     statement = list(_statement(before, name, preview, now=now, orphans=orphans))
+    copies = remaining_copies(url, before["repo_id"]) if now else []
+    remaining = {"remaining_copies": [asdict(each) for each in copies]} if now else {}
+    warning = list(_warning(copies)) if now else []
     if preview and dry_run:
-        show_dry_run({**preview, "delete_orphans": orphans}, statement, output)
+        planned = {**preview, "delete_orphans": orphans, **remaining}
+        show_dry_run(planned, statement + warning, output)
         return
     announce(statement, output)
     if (now or delete_orphans) and not confirm(f"Remove all of that from {name}, permanently?"):
@@ -135,9 +141,10 @@ def sweep(
         "running": after is None,
         "size_before": size,
         "size": after and after["size"],
+        **remaining,
     }
     if after is None:
-        output.result(result, f"the sweep of {name} is still running")
+        output.result(result, "\n".join([f"the sweep of {name} is still running", *warning]))
         if wait_s:
             advice = "an operator can look for 'not swept' in the nodes' logs"
             raise CommandError(
@@ -148,11 +155,17 @@ def sweep(
     deleted = after.get("large_files_deleted")
     if deleted:
         said += f"; deleted {counted(deleted, 'large file')}"
-    output.result(
-        {**result, "large_files_deleted": deleted}, f"{said}\n{AFTER_NOW}" if now else said
-    )
+    lines = [said, AFTER_NOW, *warning] if now else [said]
+    output.result({**result, "large_files_deleted": deleted}, "\n".join(lines))
     if preview:
         _check_deleted(preview, deleted, orphans=orphans)
+
+
+def _warning(copies: list[RemainingCopy]) -> Iterator[str]:
+    yield "What the sweep removes can remain in:"
+    for each in copies:
+        yield printable(f"  {each.place}: {each.advice}")
+    yield "  forks, unscheduled backups and clones; a clone can also push it again"
 
 
 def _statement(

@@ -14,6 +14,7 @@ from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
+from node.service.read.cache_keys import copy_key
 from node.service.read.directory import Directory
 from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
@@ -64,13 +65,8 @@ class RepositoryContents:
             )
         await self._read_repair.ensure_intact(register, lately=True)
         await self.check(register)
-        return Folder(self._store.path(register.name), await self._copy(register))
-
-    async def _copy(self, register: Register) -> tuple[int, ...]:
-        replica = await self._replicas.get(register.repository)
-        repairs = self._read_repair.repair_number(register.repository)
-        is_collected = await replica.is_collected()
-        return register.deleted_at_version, repairs, register.marked, int(is_collected)
+        copy = await copy_key(register, self._replicas, self._read_repair)
+        return Folder(self._store.path(register.name), copy)
 
     async def check(self, register: Register) -> None:
         """Raises ``RepositoryAbsent`` if the repository was deleted meanwhile, as git may have read
@@ -89,7 +85,7 @@ class RepositoryContents:
         """Streams an export with back-pressure.
         It is queued like a fetch, and raises the same errors as ``upload_pack``."""
         version = export.register.position.version if export.register else None
-        copy = await self._copy(register)
+        copy = await copy_key(register, self._replicas, self._read_repair)
         key = (register.repository, copy, version, replace(export, register=None))
         answer = self._fetches.fetch(key, lambda: self._pieces(register, export), client=client)
         async with aclosing(answer):

@@ -10,6 +10,7 @@ from node.ports.objects import ObjectStore
 from node.ports.stored import Stored
 from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
+from node.service.read.cache_keys import copy_key
 from node.service.read.shared_answer import Waiting
 from node.service.read.shared_fetches import Fetches
 
@@ -47,7 +48,7 @@ class FetchService:
         if (replica := self._replicas.peek(register.repository)) is not None:
             replica.write_out_soon()
 
-    def upload_pack(
+    async def upload_pack(
         self, register: Register, wanted: UploadPackRequest, *, client: str = ""
     ) -> AsyncIterator[bytes | Stored | Waiting]:
         """Streams git's output at the reader's pace; closing the iterator stops it. The first piece
@@ -59,20 +60,18 @@ class FetchService:
             RepositoryAbsent, Busy, StorageError: before the first byte.
         """
         repository = register.repository
-        key = (
-            repository,
-            register.position,
-            self._read_repair.repair_number(repository),
-            wanted.protocol,
-            wanted.same,
-        )
-        return self.shared.fetch(
+        copy = await copy_key(register, self._replicas, self._read_repair)
+        key = (repository, register.position, copy, wanted.protocol, wanted.same)
+        answer = self.shared.fetch(
             key,
             make=lambda: self._pieces(register, wanted),
             doubt=lambda sign: self._read_repair.doubt(register, sign),
             client=client,
             ready=lambda: self._read_repair.settled(repository),
         )
+        async with aclosing(answer):
+            async for piece in answer:
+                yield piece
 
     async def _pieces(
         self, register: Register, wanted: UploadPackRequest

@@ -15,13 +15,16 @@ def test_the_command_polls_infrequently_during_a_long_sweep(
     pauses: list[float] = []
 
     def get(url: str, path: str) -> NodeAnswer:
-        return NodeAnswer(200, {"running": sum(pauses) < 600, "size": 324_500_000})
+        return NodeAnswer(
+            200, {"repo_id": "git/git", "running": sum(pauses) < 600, "size": 324_500_000}
+        )
 
     monkeypatch.setattr(
         sweep, "time", SimpleNamespace(monotonic=lambda: sum(pauses), sleep=pauses.append)
     )
     monkeypatch.setattr(sweep, "get", get)
     monkeypatch.setattr(sweep, "write", lambda *_, **__: NodeAnswer(200, {"keeps_from": 4}))
+    monkeypatch.setattr(sweep, "remaining_copies", lambda url, name: [])
     sweep.sweep("http://node", "git/git", Output(), lambda _: True, now=True, wait_s=3600)
     said = capsys.readouterr()
     assert "324.5 MB, which takes minutes" in said.err
