@@ -105,7 +105,7 @@ def create_app(
 ) -> FastAPI:
     """Builds the application that serves the node's HTTP port.
     ``isolation`` is passed only if failure drills are enabled."""
-    sampler = Sampler(config)
+    sampler = web.sampler if web else Sampler(config)
     request_log = request_log or RequestLog()
 
     @asynccontextmanager

@@ -13,6 +13,7 @@ clients are disconnected, as in a crash.
 import asyncio
 import ctypes
 import faulthandler
+import os
 import resource
 import sys
 from collections.abc import AsyncIterator, Iterator
@@ -49,7 +50,7 @@ from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
 from node.common.resolver import ADDRESSES
 from node.common.tasks import cancel_all
-from node.common.text.files import InvalidFile
+from node.common.text.files import InvalidFile, read_toml
 from node.config import Config, plain
 from node.crypto.broker_tls import broker_context
 from node.crypto.hook_keys import HookKeys
@@ -74,6 +75,7 @@ from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
+from node.service.cluster.ignored_settings import log_ignored, overridden_settings
 from node.storage.access_stamp import AccessStampFile
 from node.storage.address_file import stored_in
 from node.storage.data_stamp import DiskDataStamp
@@ -130,6 +132,8 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
         configure(config.log_level, log_file)
         if opened:
             log.warning("access stays open", reason=STAYS_OPEN)
+        for ignored in overridden_settings(read_toml(config_path), os.environ):
+            log_ignored(ignored)
         asyncio.run(_serve(config))
     except ValidationError as error:
         sys.stderr.write(f"gitquorum: {config_path}: {plain(error)}\n")

@@ -133,7 +133,7 @@ class HookRoutes:
         )
         following = states.next and write_cursor(states.next)
         headers = link_next(request, cursor=following, limit=limit) if following else None
-        hooks = [_shown(state) for state in states]
+        hooks = [shown_hook(state) for state in states]
         return answer(HookList(hooks=hooks, next=following), headers=headers)
 
     async def add(self, request: Request) -> Response:
@@ -176,7 +176,7 @@ class HookRoutes:
         )
 
 
-def _shown(state: HookState) -> HookShown:
+def shown_hook(state: HookState) -> HookShown:
     hook = state.hook
     return HookShown(
         name=state.name,

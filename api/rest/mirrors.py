@@ -166,12 +166,12 @@ class MirrorRoutes:
         )
         following = states.next and write_cursor(states.next)
         headers = link_next(request, cursor=following, limit=limit) if following else None
-        mirrors = [_shown(state) for state in states]
+        mirrors = [shown_mirror(state) for state in states]
         return answer(MirrorList(mirrors=mirrors, next=following), headers=headers)
 
     async def show(self, request: Request, mirror: MirrorPath) -> Response:
         """Show a push mirror and its state."""
-        return answer(_shown(await self._service.mirrors.state(by(request), mirror)))
+        return answer(shown_mirror(await self._service.mirrors.state(by(request), mirror)))
 
     async def add(self, request: Request) -> Response:
         """Add a push mirror. The target of each repository that it names must exist, and accept the
@@ -207,7 +207,7 @@ class MirrorRoutes:
         return changed_answer(await self._service.mirrors.resume(by(request), mirror))
 
 
-def _shown(state: MirrorState) -> MirrorShown:
+def shown_mirror(state: MirrorState) -> MirrorShown:
     hook = state.hook
     return MirrorShown(
         name=state.name,

@@ -117,7 +117,9 @@ class OutpostRoutes:
         await self._service.outposts.remove(name, region, by=by(request), accept_loss=accept_loss)
         home = self._service.access.state.lists.home_id(name.key)
         if home != name.key:
-            return answer(OutpostPage(outposts=_shown(self._service.outposts.of(home)), next=None))
+            return answer(
+                OutpostPage(outposts=shown_outposts(self._service.outposts.of(home)), next=None)
+            )
         return self._of(name)
 
     async def everywhere(
@@ -127,7 +129,9 @@ class OutpostRoutes:
         found = self._service.outposts.page(read_cursor(cursor), limit + 1)
         following = write_cursor(found[limit - 1].outpost.id) if len(found) > limit else None
         headers = link_next(request, cursor=following, limit=limit) if following else None
-        return answer(OutpostPage(outposts=_shown(found[:limit]), next=following), headers=headers)
+        return answer(
+            OutpostPage(outposts=shown_outposts(found[:limit]), next=following), headers=headers
+        )
 
     async def conflicts(
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
@@ -162,10 +166,12 @@ class OutpostRoutes:
     def _of(self, name: RepositoryName) -> Response:
         if not self._service.access.state.lists.is_live(name.key):
             raise RepositoryAbsent(f"repository {requested_name(name)} does not exist")
-        return answer(OutpostPage(outposts=_shown(self._service.outposts.of(name.key)), next=None))
+        return answer(
+            OutpostPage(outposts=shown_outposts(self._service.outposts.of(name.key)), next=None)
+        )
 
 
-def _shown(states: Sequence[OutpostState]) -> list[OutpostInfo]:
+def shown_outposts(states: Sequence[OutpostState]) -> list[OutpostInfo]:
     return [
         OutpostInfo(
             repo_id=each.repository,

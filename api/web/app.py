@@ -23,6 +23,7 @@ from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
+from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service
 from node.ports.errors import Busy
@@ -39,6 +40,8 @@ class Web:
         self._service = service
         self._config = config
         self.workers = workers
+        self.sampler = Sampler(config)
+        """The application starts it, and uses it for /health too."""
         self._rate_limiter = RateLimiter(config)
         self._watchers = authorization.Watchers(64)
         self._ready: asyncio.Task[None] | None = None
@@ -66,7 +69,9 @@ class Web:
             self._ready = asyncio.create_task(asyncio.to_thread(_load))
         await asyncio.shield(self._ready)
 
-        req = PageRequest(Request(scope, receive), self._service, self._config, self.workers)
+        req = PageRequest(
+            Request(scope, receive), self._service, self._config, self.workers, sampler=self.sampler
+        )
         stream = PageStream(req, send)
         if req.request.method == "GET":
             req.show_preview = stream.show

@@ -10,8 +10,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
+from api.rest.operations.nodes import shown_nodes
+from api.web.findings import findings
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
+from node.checks.copies import copies_in_words
 from node.common.platform.installation import installation_of
 from node.outposts.service import OutpostState
 from node.peers.heartbeats import PeerState
@@ -54,8 +57,23 @@ async def show(req: PageRequest) -> Page:
         absent=_absent(activity) | _of_outposts(req, activity) if activity else (),
         trouble=trouble,
         outposts=_outposts(req),
-        admin=req.may(Right.ADMIN, CLUSTER),
+        **_for_admins(req),
     )
+
+
+def _for_admins(req: PageRequest) -> dict[str, object]:
+    if not req.may(Right.ADMIN, CLUSTER):
+        return {"admin": False, "report": None}
+    assert req.sampler is not None
+    found = findings(req.service, req.config, req.sampler.last)
+    report = req.service.nodes.report()
+    return {
+        "admin": True,
+        "findings": [each for each in found if each.state != "ok"],
+        "backups": [each for each in found if each.check == "backup"],
+        "report": report,
+        "copies": copies_in_words(shown_nodes(report)),
+    }
 
 
 def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:

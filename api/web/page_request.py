@@ -17,6 +17,7 @@ from api.sub_path import root_of
 from node.access import sessions
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
+from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import RepositoryName
@@ -86,6 +87,8 @@ class PageRequest:
     service: Service
     config: Config
     workers: Workers
+    sampler: Sampler | None = field(default=None, kw_only=True)
+    """Absent in requests that are not for a page."""
     parts: Mapping[str, str] = field(default_factory=dict)
     by: Credential = field(default_factory=Credential)
     who: Who = ANONYMOUS

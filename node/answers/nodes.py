@@ -51,6 +51,21 @@ class TimeBounds(TypedDict):
     latest: Annotated[Time, "The earliest time that a majority of the clocks has not passed."]
 
 
+@example(
+    {
+        "setting": "plain_packs",
+        "reason": "plain_packs is ignored, because git validates every pack",
+        "fix": "remove the setting",
+    }
+)
+class IgnoredSetting(TypedDict):
+    """A setting of this node that has no effect."""
+
+    setting: str
+    reason: str
+    fix: str
+
+
 class Pulse(TypedDict, total=False):
     """The part of a node's health that every caller sees."""
 
@@ -190,6 +205,9 @@ class Health(Pulse, total=False):
     ]
     hook_targets: Annotated[list[str], Default([]), "The origins to which webhooks may be sent."]
     mirror_targets: Annotated[list[str], Default([]), "The origins to which push mirrors may send."]
+    ignored_settings: Annotated[
+        list[IgnoredSetting], Default([]), "The settings that have no effect, and why."
+    ]
     has_mirrors: Annotated[bool, Default(False), "Whether the cluster has any push mirror."]
     open_to_network: Annotated[
         bool, Default(False), "Warning: other machines can read and write without a token."

@@ -5,6 +5,7 @@ import msgspec
 
 from node.answers.recovery import RestorationState
 from node.catalog.restoration import TAKE_OVER, Restoration
+from node.checks.restoration import restrictions
 from node.client.rest import get, request
 
 PATH = "/-/restoration"
@@ -44,12 +45,4 @@ def takeover_advice(state: RestorationState | None) -> str:
     return (
         f"Until this cluster takes over, it {restrictions(state)}.\n"
         f"Unless this is a rehearsal or a staging copy, run: {TAKE_OVER}"
-    )
-
-
-def restrictions(state: RestorationState) -> str:
-    """Says what the cluster does not do until it takes over."""
-    webhooks = "sends no webhooks, " if state["with_settings"] else ""
-    return (
-        f"{webhooks}deletes no large files from a bucket, and leaves the original's backups alone"
     )

@@ -2,23 +2,13 @@
 
 from collections.abc import Sequence
 
-SHOWN_MAX = 10
+from node.common.text.wording import SHOWN_MAX, counted, some
+
+__all__ = ["SHOWN_MAX", "counted", "listed", "megabytes", "some"]
 
 
 def megabytes(size_bytes: int) -> str:
     return f"{size_bytes / 1e6:.1f} MB"
-
-
-def some(items: Sequence[object]) -> str:
-    """Names the first few items, and counts the others."""
-    text = ", ".join(map(str, items[:SHOWN_MAX]))
-    if len(items) > SHOWN_MAX:
-        text += f" and {len(items) - SHOWN_MAX:,} more"
-    return text
-
-
-def counted(count: int, one: str, many: str = "") -> str:
-    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
 
 
 def listed(left_out: Sequence[str]) -> list[str]:

@@ -189,8 +189,11 @@ class Sender:
         await asyncio.wait([following], timeout=REPORT_S)
         if not following.done() or following.cancelled() or not following.result():
             return None
-        reports = tuple(reports_of(self.backlogs.waiting(hook_ids), self._env.clock.now()))
-        return None if self._follower.is_scanning else reports
+        return None if self._follower.is_scanning else self.known_mirror_reports(hook_ids)
+
+    def known_mirror_reports(self, hook_ids: Sequence[str]) -> tuple[MirrorReport, ...]:
+        """Returns what these mirrors lacked in this node's last round."""
+        return tuple(reports_of(self.backlogs.waiting(hook_ids), self._env.clock.now()))
 
     async def _follow_newest(self) -> bool:
         with suppress(NodeError):

@@ -16,7 +16,7 @@ ROOT = Path(__file__).parents[2]
 CLIENTS = ("node/command/", "node/client/", "node/backup/", "node/importing/")
 ADVICE = (
     "node/command/doctor/*.py",
-    "node/command/cluster/copies.py",
+    "node/checks/*.py",
     "node/crypto/validity.py",
     "docs/run/monitoring.md",
 )

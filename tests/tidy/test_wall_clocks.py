@@ -39,9 +39,7 @@ EXCEPTIONS = {
     "a claim that a node checks against the cluster's time": (
         "node/command/credential_store.py node/command/deploy/join.py"
     ),
-    "a comparison with the cluster's time": (
-        "node/command/doctor/clocks.py node/command/setup/checks.py"
-    ),
+    "a comparison with the cluster's time": ("node/checks/clocks.py node/command/setup/checks.py"),
     "TLS, where each end checks dates by its own clock": (
         "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py "
         "node/command/local/authority.py node/command/setup/names.py"

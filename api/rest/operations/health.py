@@ -20,13 +20,15 @@ from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
 from node.answers.nodes import Alive, Broker, Health, Peer, Pulse, Ready, TimeBounds
 from node.answers.problems import ProblemKind
-from node.common.platform.machine import Sampler
+from node.common.platform.machine import Sample, Sampler
 from node.common.platform.system import VERSION
 from node.facade import Service
 from node.protocol.model.reasons import Reason, code_of
 from node.service.backups.report import oldest_age_s
 from node.service.cluster.status import NodeState
 from node.service.degradation import Cause
+
+ACCESS_UNKNOWN = "this node cannot confirm access rights with its peers"
 
 Role = Annotated[
     Literal["read", "write"],
@@ -61,91 +63,9 @@ class HealthRoutes:
     async def health(self, request: Request) -> Response:
         """This node's view of itself, its peers and its broker."""
         state = self._service.status.state()
-        sample = self._sampler.last
-        time = (
-            TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest))
-            if state.time
-            else None
-        )
-        pulse = Pulse(
-            status=status_of(state),
-            ready=state.ready,
-            write_ready=state.write_ready,
-            timestamp=time_text(datetime.now(UTC)),
-            time=time,
-        )
         if not await sees_all(self._service.access, by(request)):
-            return answer(pulse)
-        peers = [
-            Peer(
-                node_id=peer.node,
-                url=peer.url,
-                state=peer.state,
-                reason=peer.reason,
-                code=shown_code(code_of(peer.reason)),
-                last_seen_s=peer.last_seen_s,
-            )
-            for peer in state.peers
-        ]
-        backups = self._service.backups.reports()
-        shown = Health(
-            **pulse,
-            node_id=state.node,
-            cpu_percent=sample.cpu_percent,
-            memory_percent=sample.memory_percent,
-            peer_count=len(peers),
-            peers=peers,
-            broker=Broker(
-                name=state.transport,
-                state="up" if state.transport_up else "down",
-                detail=state.transport_detail,
-                fallback=list(state.on_fallback),
-            ),
-            cluster=state.cluster,
-            incarnation=state.incarnation,
-            quorum=state.quorum,
-            voters=list(state.voters),
-            problem=state.problem,
-            problem_code=shown_code(code_of(state.problem)),
-            standing=state.member_state,
-            standing_reason=state.member_reason,
-            # The journal stores only the sentence.
-            standing_code=shown_code(None, state.member_reason),
-            standing_since=at(state.member_since_ms) if state.member_since_ms else None,
-            waits_for=state.waits_for,
-            last_repair=state.last_repair,
-            maintenance=state.maintenance,
-            encrypted=sample.encrypted,
-            pre_receive=sample.pre_receive,
-            backup_age_s=oldest_age_s(backups),
-            backups=backups,
-            rescued=sample.rescued,
-            version=VERSION,
-            level=state.levels.active,
-            prepared_level=state.levels.prepared,
-            supported_level=state.levels.supported,
-            hook_key=state.hook_key,
-            hook_targets=list(state.hook_targets),
-            mirror_targets=list(state.mirror_targets),
-            has_mirrors=state.has_mirrors,
-            open_to_network=state.open_to_network,
-            ssh=state.ssh,
-            history_whole=state.history_whole,
-            clock_skew_s=state.clock_skew_s,
-            clock_offsets_s=dict(state.clock_offsets_s),
-            repositories=state.repositories,
-            without_quorum=state.without_quorum,
-            region=state.region,
-            read_replicas=state.read_replicas,
-            behind_s=float(state.behind_s),
-            degraded=state.degraded.value if state.degraded else "",
-            cluster_id=state.cluster_id,
-            other_clusters=dict(state.other_clusters),
-            lfs_missing=state.lfs_missing,
-            lfs_store_problem=state.lfs_store_problem,
-            lfs_store=state.lfs_store,
-        )
-        return answer(shown)
+            return answer(_pulse(state))
+        return answer(health_of(self._service, state, self._sampler.last))
 
     async def livez(self) -> Response:
         """Check that the process is responding."""
@@ -156,34 +76,12 @@ class HealthRoutes:
         With ``role=write``, also check that a write quorum is reachable."""
         state = self._service.status.state()
         access = self._service.access
+        kind = "not-ready"
+        reason = why_not_ready(state, role)
         code: dict[str, Any] = {}
-        if state.stopping:
-            kind = "not-ready"
-            reason = "the node is stopping"
-        elif state.being_removed:
-            kind = "not-ready"
-            reason = "the node is being removed"
-        elif (
-            state.ready
-            and role == "write"
-            and state.degraded is Cause.DISK_FULL
-            and not state.cannot_forward
-        ):
-            kind = "not-ready"
-            reason = "disk full, so the node forwards writes"
-            code = {"code": Reason.DISK_FULL.value}
-        elif not state.ready or (role == "write" and not state.write_ready):
-            kind = "not-ready"
-            reason = "no write quorum is reachable" if state.ready else "the node is starting"
-        elif state.unrestored:
-            kind = "not-ready"
-            reason = "the node is restoring its repositories"
-        elif state.cannot_forward:
-            kind = "not-ready"
-            reason = "the node is degraded, and cannot forward all requests"
-        elif state.uncounted_by:
-            kind = "not-ready"
-            reason = "the node's peers do not count it in their quorums yet"
+        if reason:
+            if code_of(reason) == Reason.DISK_FULL.value:
+                code = {"code": Reason.DISK_FULL.value}
         elif access.known or await access.probe():
             # Scripts poll for writes. The commands and the image's health check name themselves,
             # and route no clients.
@@ -192,7 +90,7 @@ class HealthRoutes:
             return answer(Ready(status="ready", role=role))
         else:
             kind = "access-unknown"
-            reason = "this node cannot confirm access rights with its peers"
+            reason = ACCESS_UNKNOWN
         # Admins only, as the text may name a private repository.
         if state.problem and await sees_all(access, by(request)):
             reason = state.problem
@@ -211,6 +109,112 @@ class HealthRoutes:
         return answer(
             ProblemKind(type=kind.type, status=kind.status, title=kind.title, advice=kind.advice)
         )
+
+
+def why_not_ready(state: NodeState, role: Role) -> str:
+    """Returns an empty string if the node is ready. Anybody may see the reason."""
+    writes = role == "write"
+    is_full = state.ready and state.degraded is Cause.DISK_FULL and not state.cannot_forward
+    reasons = (
+        (state.stopping, "the node is stopping"),
+        (state.being_removed, "the node is being removed"),
+        (writes and is_full, Reason.DISK_FULL.worded("disk full, so the node forwards writes")),
+        (not state.ready, "the node is starting"),
+        (writes and not state.write_ready, "no write quorum is reachable"),
+        (state.unrestored, "the node is restoring its repositories"),
+        (state.cannot_forward, "the node is degraded, and cannot forward all requests"),
+        (state.uncounted_by, "the node's peers do not count it in their quorums yet"),
+    )
+    return next((reason for applies, reason in reasons if applies), "")
+
+
+def health_of(service: Service, state: NodeState, sample: Sample) -> Health:
+    """Returns the report that cluster admins see."""
+    peers = [
+        Peer(
+            node_id=peer.node,
+            url=peer.url,
+            state=peer.state,
+            reason=peer.reason,
+            code=shown_code(code_of(peer.reason)),
+            last_seen_s=peer.last_seen_s,
+        )
+        for peer in state.peers
+    ]
+    backups = service.backups.reports()
+    return Health(
+        **_pulse(state),
+        node_id=state.node,
+        cpu_percent=sample.cpu_percent,
+        memory_percent=sample.memory_percent,
+        peer_count=len(peers),
+        peers=peers,
+        broker=Broker(
+            name=state.transport,
+            state="up" if state.transport_up else "down",
+            detail=state.transport_detail,
+            fallback=list(state.on_fallback),
+        ),
+        cluster=state.cluster,
+        incarnation=state.incarnation,
+        quorum=state.quorum,
+        voters=list(state.voters),
+        problem=state.problem,
+        problem_code=shown_code(code_of(state.problem)),
+        standing=state.member_state,
+        standing_reason=state.member_reason,
+        # The journal stores only the sentence.
+        standing_code=shown_code(None, state.member_reason),
+        standing_since=at(state.member_since_ms) if state.member_since_ms else None,
+        waits_for=state.waits_for,
+        last_repair=state.last_repair,
+        maintenance=state.maintenance,
+        encrypted=sample.encrypted,
+        pre_receive=sample.pre_receive,
+        backup_age_s=oldest_age_s(backups),
+        backups=backups,
+        rescued=sample.rescued,
+        version=VERSION,
+        level=state.levels.active,
+        prepared_level=state.levels.prepared,
+        supported_level=state.levels.supported,
+        hook_key=state.hook_key,
+        hook_targets=list(state.hook_targets),
+        mirror_targets=list(state.mirror_targets),
+        has_mirrors=state.has_mirrors,
+        open_to_network=state.open_to_network,
+        ssh=state.ssh,
+        history_whole=state.history_whole,
+        clock_skew_s=state.clock_skew_s,
+        clock_offsets_s=dict(state.clock_offsets_s),
+        repositories=state.repositories,
+        without_quorum=state.without_quorum,
+        region=state.region,
+        read_replicas=state.read_replicas,
+        behind_s=float(state.behind_s),
+        degraded=state.degraded.value if state.degraded else "",
+        cluster_id=state.cluster_id,
+        other_clusters=dict(state.other_clusters),
+        lfs_missing=state.lfs_missing,
+        lfs_store_problem=state.lfs_store_problem,
+        lfs_store=state.lfs_store,
+        ignored_settings=list(state.ignored_settings),
+    )
+
+
+def _pulse(state: NodeState) -> Pulse:
+    time = (
+        TimeBounds(earliest=time_text(state.time.earliest), latest=time_text(state.time.latest))
+        if state.time
+        else None
+    )
+    return Pulse(
+        status=status_of(state),
+        ready=state.ready,
+        write_ready=state.write_ready,
+        timestamp=time_text(datetime.now(UTC)),
+        time=time,
+    )
 
 
 def status_of(state: NodeState) -> Literal["ok", "degraded", "starting"]:

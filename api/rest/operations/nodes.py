@@ -24,7 +24,13 @@ from node.crypto.keys import KeyRefused
 from node.facade import Service
 from node.protocol.model.names import check_node_id
 from node.protocol.model.reasons import code_of
-from node.service.cluster.nodes import AddressNotRecorded, NodeReport, NodeUpdate, PlacementUpdate
+from node.service.cluster.nodes import (
+    AddressNotRecorded,
+    ClusterReport,
+    NodeReport,
+    NodeUpdate,
+    PlacementUpdate,
+)
 
 PATH = "/-/nodes"
 BODY_BYTES_MAX = 2048
@@ -242,17 +248,7 @@ class NodeRoutes:
 
     async def _listed(self, status: int = 200) -> Response:
         report = await self._service.nodes.survey()
-        listed = ListedNodes(
-            version=report.version,
-            replicas=report.replicas or "all",
-            read_replicas=report.read_replicas,
-            home=report.home,
-            nodes=[_node(each, report.home) for each in report.nodes],
-            invited=list(report.invited),
-            under_replicated=report.under_replicated,
-            settled=report.settled,
-        )
-        return answer(listed, status)
+        return answer(shown_nodes(report), status)
 
 
 @contextmanager
@@ -266,6 +262,19 @@ def _refusals() -> Iterator[None]:
         raise problem("address-not-recorded", str(error)) from error
     except (RecordRefused, KeyRefused) as error:
         raise problem("invalid-request", str(error)) from error
+
+
+def shown_nodes(report: ClusterReport) -> ListedNodes:
+    return ListedNodes(
+        version=report.version,
+        replicas=report.replicas or "all",
+        read_replicas=report.read_replicas,
+        home=report.home,
+        nodes=[_node(each, report.home) for each in report.nodes],
+        invited=list(report.invited),
+        under_replicated=report.under_replicated,
+        settled=report.settled,
+    )
 
 
 def _node(report: NodeReport, home: str) -> ListedNode:

@@ -38,17 +38,7 @@ class RestorationRoutes:
 
     async def show(self) -> Response:
         found = await self._service.restorations.current()
-        restoration = found or Restoration()
-        taken_over_ms = restoration.taken_over_at_ms
-        state = RestorationState(
-            awaits_takeover=found is not None and not taken_over_ms,
-            cluster_id=restoration.cluster_id,
-            backup=restoration.backup,
-            backup_at=restoration.backup_at,
-            with_settings=restoration.with_settings,
-            taken_over_at=at(taken_over_ms) if taken_over_ms else None,
-        )
-        return answer(state)
+        return answer(shown_restoration(found))
 
     async def begin(self, request: Request) -> Response:
         body = await read_json(request, _Begin, self._config)
@@ -62,3 +52,16 @@ class RestorationRoutes:
     async def take_over(self, request: Request) -> Response:
         await self._service.restorations.take_over(by=by(request))
         return await self.show()
+
+
+def shown_restoration(found: Restoration | None) -> RestorationState:
+    restoration = found or Restoration()
+    taken_over_ms = restoration.taken_over_at_ms
+    return RestorationState(
+        awaits_takeover=found is not None and not taken_over_ms,
+        cluster_id=restoration.cluster_id,
+        backup=restoration.backup,
+        backup_at=restoration.backup_at,
+        with_settings=restoration.with_settings,
+        taken_over_at=at(taken_over_ms) if taken_over_ms else None,
+    )

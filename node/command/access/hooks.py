@@ -10,7 +10,7 @@ from node.access.hooks import hook_name
 from node.access.protect import full_pattern
 from node.answers.access import AccessChanged
 from node.answers.hooks import HookList, HookMade, HookShown, HookTested
-from node.answers.mirrors import MirrorShown
+from node.checks.webhooks import covered
 from node.client.errors import CommandError, Exit
 from node.client.repositories import parsed_name
 from node.client.rest import get, request
@@ -174,12 +174,6 @@ def listed(url: str, repository: str = "") -> Iterator[HookShown]:
         yield from page["hooks"]
         cursor = page.get("next")
         query = {"cursor": cursor} if cursor else None
-
-
-def covered(hook: HookShown | MirrorShown) -> str:
-    """Describes a hook's repositories, and the refs to which it is limited."""
-    names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
-    return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
 
 
 def checked_name(name: str) -> str:

@@ -18,20 +18,20 @@ from node.access.hooks import OVERWRITES_MAX
 from node.access.mirrors import TOKEN_BYTES_MAX
 from node.access.protect import full_pattern
 from node.answers.access import AccessChanged
-from node.answers.mirrors import MirrorList, MirrorMade, MirrorProblemShown, MirrorShown
+from node.answers.mirrors import MirrorList, MirrorMade, MirrorShown
+from node.checks.mirrors import LIST_COMMAND, described
+from node.checks.webhooks import covered
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
 from node.client.wording import counted, some
 from node.client.writes import settled, write
-from node.command.access.hooks import checked_name, covered
+from node.command.access.hooks import checked_name
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.files import read_first_line
-from node.common.text.printable import printable
 
 PATH = "/-/push-mirrors"
-LIST_COMMAND = "gitquorum push-mirror list"
 WRITE_S = 60.0
 """The node may first ask the target, for which it allows 30 s."""
 WAIT_S = 30.0
@@ -189,10 +189,6 @@ def listed(url: str, repository: str = "") -> Iterator[MirrorShown]:
         page = answer.require("push mirrors cannot be listed", MirrorList)
         yield from page["mirrors"]
         query = {"cursor": page["next"]} if page["next"] else None
-
-
-def described(problem: MirrorProblemShown) -> str:
-    return printable(": ".join(filter(None, (problem["repository"], problem["detail"]))))
 
 
 def _token() -> str:

@@ -12,10 +12,11 @@ from itertools import islice
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode, ListedNodes
+from node.checks.check import NodeStatus
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
 from node.command.cluster import nodes
-from node.command.cluster.status import NodeStatus, node_statuses
+from node.command.cluster.status import node_statuses
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.local.home import ClusterNode, Home
 from node.protocol.model.quorum import majority

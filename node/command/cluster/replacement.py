@@ -9,10 +9,10 @@ from urllib.parse import quote
 import typer
 
 from node.answers.members import NodeInvitation
+from node.checks.check import shown_losses
 from node.client.errors import CommandError, Exit
 from node.command.cluster.availability import Availability
 from node.command.cluster.nodes import PATH, call
-from node.command.doctor.check import shown_losses
 from node.command.doctor.recovery import rejoin_losses
 from node.command.local.home import ClusterNode, Home
 from node.command.local.replace import replace_local

@@ -7,6 +7,7 @@ most that timeout. The first node that answers lists the repositories, and colle
 majority. If the cluster is down, that is reported as its state, not as an error.
 """
 
+from contextlib import suppress
 from dataclasses import asdict
 from typing import Any, NotRequired, TypedDict
 
@@ -14,14 +15,17 @@ from rich.console import Group
 from rich.table import Table
 from rich.text import Text
 
+from node.answers.members import ListedNodes
 from node.answers.nodes import Health
 from node.answers.outposts import OutpostInfo
 from node.answers.repositories import Listed, Replicas, ReplicaState
+from node.checks.check import NodeStatus
+from node.checks.copies import Copies, copies_of
+from node.checks.versions import summarize
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
-from node.command.cluster.copies import Copies, copies_at
-from node.command.cluster.upgrade import summarize
+from node.command.cluster.nodes import PATH
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.options import PartialCluster
@@ -32,25 +36,10 @@ from node.command.repo.repositories import list_repos
 from node.protocol.model.reasons import Reason
 
 REQUEST_TIMEOUT_S = 3.0
+LIST_TIMEOUT_S = 5.0
 REPOSITORIES_MAX = 50
 COLUMNS_MAX = 15
 """If the cluster has more nodes than this, the table does not show one column per node."""
-
-
-class NodeStatus(TypedDict):
-    """A node's process, its readiness, and its own health report."""
-
-    id: str
-    url: str
-    pid: int | None
-    running: bool
-    serving: bool
-    ready: bool
-    reason: str | None
-    health: Health | None
-    seen_by: NotRequired[str]
-    reason_code: NotRequired[str]
-    """Why the node does not answer, if that has a code."""
 
 
 class RepositoryStatus(Listed):
@@ -154,6 +143,16 @@ def node_status(node: ClusterNode) -> NodeStatus:
         "reason": (health.get("problem") or None) if ready.ok else ready.reason,
         "health": health or None,
     }
+
+
+def copies_at(url: str, *, local: bool = False) -> Copies | None:
+    """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its
+    list to the caller."""
+    with suppress(NodeSilent, CommandError):
+        answer = get(url, PATH, LIST_TIMEOUT_S)
+        if answer.ok:
+            return copies_of(answer.body_as(ListedNodes), local=local)
+    return None
 
 
 def broker_status(home: Home, cluster: Cluster) -> dict[str, Any]:

@@ -1,7 +1,8 @@
 """``gitquorum take-over``."""
 
+from node.checks.restoration import restrictions
 from node.client.errors import CommandError, Exit
-from node.client.restoration import record_takeover, restoration_at, restrictions
+from node.client.restoration import record_takeover, restoration_at
 from node.command.options import Confirm, NodeUrl
 from node.command.output import Output
 

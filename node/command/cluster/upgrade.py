@@ -1,14 +1,12 @@
-"""``gitquorum upgrade``: shows and raises the cluster level.
-Also sums up versions and levels for ``status`` and ``doctor``."""
+"""``gitquorum upgrade``: shows and raises the cluster level."""
 
-from collections.abc import Iterable, Sequence
-from typing import Annotated, NamedTuple
+from collections.abc import Sequence
+from typing import Annotated
 
 import typer
 from rich.console import Group
 
 from node.answers.members import UpgradeStatus
-from node.answers.nodes import Health
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, refuse, request
 from node.command.options import At, Confirm, From, home_of, url_of
@@ -150,51 +148,3 @@ def _show(state: UpgradeStatus, output: Output) -> None:
         level=state["level"], supported_level=state["supported_level"]
     )
     output.result(state, Group(table(columns, rows), "", said))
-
-
-class Summary(NamedTuple):
-    """Versions and level in one line. ``severity`` is ``ok``, ``note`` or ``problem``."""
-
-    level: int
-    severity: str
-    detail: str
-    fix: str = ""
-
-
-def summarize(reports: Iterable[Health | None]) -> Summary | None:
-    """Summarizes the nodes' ``/health`` reports.
-    Returns ``None`` if no report has a version (only admins see versions)."""
-    nodes = [
-        Health(level=LOWEST, supported_level=LOWEST) | report
-        for report in reports
-        if report and report.get("version")
-    ]
-    if not nodes:
-        return None
-    level = max(node["level"] for node in nodes)
-    versions = {node["version"] for node in nodes}
-    mixed = len(versions) > 1
-    if mixed:
-        running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes)
-    else:
-        running = f"version {min(versions)}"
-    detail = f"{running}, cluster level {level}"
-    needed = max(node.get("prepared_level", LOWEST) for node in nodes)
-    outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
-    if outdated:
-        return Summary(
-            level,
-            "problem",
-            f"{detail}; too old for level {needed}: {outdated}",
-            f"upgrade {outdated}",
-        )
-    if mixed or any(node["level"] < needed for node in nodes):
-        return Summary(
-            level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status"
-        )
-    available = min(node["supported_level"] for node in nodes)
-    if available > level:
-        return Summary(
-            level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize"
-        )
-    return Summary(level, "ok", detail)

@@ -3,7 +3,7 @@
 from contextlib import suppress
 from pathlib import Path
 
-from node.command.doctor.check import Check
+from node.checks.check import Check
 from node.command.local.home import Home
 from node.command.observability import programs
 from node.command.observability.files import NOBODY

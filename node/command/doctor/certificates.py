@@ -4,9 +4,10 @@ Commands on a node's machine trust both, so no other check notices."""
 import ssl
 from contextlib import closing, suppress
 
+from node.checks.check import Check, listed
 from node.client.rest import at_once, connection_to
 from node.command.cluster.status import REQUEST_TIMEOUT_S
-from node.command.doctor.check import NODES_AT_ONCE, Check, Statuses, listed
+from node.command.doctor.statuses import NODES_AT_ONCE, Statuses
 from node.command.local.home import ClusterNode
 from node.crypto.certificates import OTHER_CA, issued_by_cluster
 

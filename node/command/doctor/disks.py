@@ -4,7 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.checks.check import Check
 from node.command.local.home import Cluster, ClusterNode, Home
 
 FREE_BYTES_MIN = 1024**3
@@ -36,24 +36,3 @@ def _gone(node: ClusterNode) -> Check:
         "which then rejoins (docs/run/recovery.md)"
     )
     return Check("disk", "problem", f"{node.data} is missing", fix)
-
-
-def disks_encrypted(statuses: Statuses) -> list[Check]:
-    found = by_answer(statuses, "encrypted")
-    checks = []
-    if nodes := found.get(True):
-        checks.append(Check("encryption", "ok", f"encrypted disk: {nodes}"))
-    if nodes := found.get(False):
-        checks.append(
-            Check(
-                "encryption",
-                "note",
-                f"no encrypted disk: {nodes}",
-                "docs/run/deploy.md, Encrypted disks",
-            )
-        )
-    if nodes := found.get(None):
-        checks.append(
-            Check("encryption", "note", f"cannot tell whether the disk is encrypted: {nodes}")
-        )
-    return checks

@@ -7,9 +7,10 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from node.answers.links import LOOKUP_S_MAX, Link
+from node.checks.check import Check, listed
 from node.client import names
 from node.client.rest import at_once
-from node.command.doctor.check import NODES_AT_ONCE, Check, listed
+from node.command.doctor.statuses import NODES_AT_ONCE
 from node.command.local.home import Cluster
 
 SLOW_S = 1.0

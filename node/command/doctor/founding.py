@@ -7,11 +7,13 @@ from dataclasses import replace
 from datetime import datetime
 
 from node.answers.nodes import Health
+from node.checks.check import Check
+from node.checks.nodes import RESCUE, rescued_repositories
 from node.client.wording import counted
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, ClusterNode
 from node.command.local.reset import data_dir_of
-from node.common.platform.operator_files import RESCUED, unsaved
+from node.common.platform.operator_files import unsaved
 from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data
 
@@ -84,20 +86,13 @@ def rescued(statuses: Statuses) -> list[Check]:
     """Reports rescued repositories until they are saved or deleted, because they may have
     acknowledged pushes."""
     found = []
-    command = "gitquorum repo rescue --yes"
     for node, state in statuses.items():
         if node.config.is_file():
             count = len(unsaved(data_dir_of(node)))
         else:
             count = (state["health"] or {}).get("rescued") or 0
         if count:
-            kept = counted(count, "repository", "repositories")
-            detail = f"{node.id} has {kept} in {RESCUED}, with pushes that may exist only there"
-            fix = (
-                f"copy the pushes into new repositories, or delete the folders ({MANUAL}, "
-                "Data that was kept aside)"
-            )
-            found.append(_with_files(Check("kept aside", "problem", detail, fix), node, command))
+            found.append(_with_files(rescued_repositories(node.id, count), node, RESCUE))
     return found
 
 

@@ -8,10 +8,11 @@ from itertools import islice
 from math import inf
 
 from node.answers.repositories import Repository
+from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.repositories import each_listed, path_of, repository_name
 from node.client.rest import NodeSilent, at_once, get
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.statuses import Statuses
 from node.command.repo.repositories import LIST_MAX
 
 SEARCH_S = 5.0

@@ -6,9 +6,10 @@ from itertools import islice
 
 from node.answers.departures import Leftover, LeftoverPage
 from node.answers.names import RenamePage
+from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.statuses import Statuses
 
 PAGES_MAX = 10
 NAMES_SHOWN = 20

@@ -1,15 +1,16 @@
-"""Checks of Git LFS: missing files, the bucket, and the upload limit of a proxy."""
+"""Checks of Git LFS: files that were never uploaded, and the upload limit of a proxy."""
 
 import time
 from contextlib import closing, suppress
 from functools import partial
 
 from node.answers.repositories import MissingFilePage
+from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.repositories import path_of, repository_name
 from node.client.rest import Connection, NodeSilent, at_once, get
 from node.client.wording import counted
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, Home
 from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
@@ -20,37 +21,6 @@ SEARCH_S = 3.0
 REQUEST_S = 3.0
 """The time limit for a single request."""
 REPOSITORIES_SHOWN = 50
-
-
-def large_files(statuses: Statuses) -> list[Check]:
-    """Reports nodes that lack large files, because those files then have fewer copies (L6)."""
-    checks = []
-    wait = "do not remove a disk meanwhile; if this persists, gitquorum verify lists the files"
-    for count, nodes in by_answer(statuses, "lfs_missing").items():
-        if count is None:
-            checks.append(Check("large files", "note", f"not counted yet on {nodes}"))
-        elif count:
-            checks.append(Check("large files", "problem", f"{count:,} missing on {nodes}", wait))
-    stores = by_answer(statuses, "lfs_store")
-    if len(stores) > 1:
-        differing = "; ".join(f"{nodes}: {store or 'none'}" for store, nodes in stores.items())
-        checks.append(
-            Check(
-                "lfs_store",
-                "problem",
-                differing,
-                "set the same value in each node.toml, and restart the nodes",
-            )
-        )
-    elif store := next(iter(stores), ""):
-        checks.append(
-            Check(
-                "lfs_store",
-                "note",
-                f"new large files are as durable as {store}; no node has a copy",
-            )
-        )
-    return checks
 
 
 def never_uploaded(statuses: Statuses) -> list[Check]:
@@ -105,19 +75,6 @@ def _never_uploaded(found: MissingFilePage) -> Check:
         return Check("large files", "note", detail, f"{UPLOAD_ADVICE}; {found['obstacle']}")
     fix = f"{UPLOAD_ADVICE}; only if they are lost for good, accept the loss"
     return Check("large files", "note", detail, fix, (f"gitquorum lfs missing {name} --accept",))
-
-
-def bucket_works(statuses: Statuses) -> list[Check]:
-    fix = (
-        "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: "
-        "docs/reference/large-files.md"
-    )
-    problems = by_answer(statuses, "lfs_store_problem")
-    return [
-        Check("bucket", "problem", f"{nodes}: {problem}", fix)
-        for problem, nodes in problems.items()
-        if problem
-    ]
 
 
 def large_bodies(home: Home, cluster: Cluster) -> list[Check]:

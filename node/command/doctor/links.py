@@ -7,11 +7,12 @@ from contextlib import suppress
 from urllib.parse import urlsplit
 
 from node.answers.links import SURVEY_S_MAX, Link, Links, ProbeResult
+from node.checks.check import Check, listed
+from node.checks.nodes import if_moved
 from node.client.rest import NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.doctor import dns
-from node.command.doctor.check import NODES_AT_ONCE, Check, Statuses, listed
-from node.command.doctor.network import if_moved
+from node.command.doctor.statuses import NODES_AT_ONCE, Statuses
 from node.command.local.home import ClusterNode
 
 TIMEOUT_S = SURVEY_S_MAX + 1.5

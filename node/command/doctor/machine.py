@@ -10,8 +10,8 @@ from collections.abc import Iterator, Mapping
 from functools import partial
 from pathlib import Path
 
+from node.checks.check import Check
 from node.command.deploy import machines
-from node.command.doctor.check import Check
 from node.command.local import docker
 from node.command.local.rabbitmq import server_script
 from node.command.machine_node import as_owner_of, system_path

@@ -1,14 +1,15 @@
-"""Checks that each node reaches its peers and the broker, and that the right node answers at each
-URL."""
+"""Checks that each node reaches its peers, and that the right node answers at each URL."""
 
 import shlex
 from contextlib import suppress
 
+from node.checks.check import Check
+from node.checks.clocks import details_withheld
+from node.checks.nodes import if_moved
 from node.client import trust
 from node.client.rest import NodeSilent, get, request
 from node.command.cluster.status import REQUEST_TIMEOUT_S
-from node.command.doctor.check import Check, Statuses, is_here
-from node.command.doctor.clocks import details_withheld
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import Home
 from node.common.text.files import read_toml
 from node.protocol.model.released_text import Symptom
@@ -97,10 +98,6 @@ def moved_back(home: Home, statuses: Statuses) -> list[Check]:
     return checks
 
 
-def if_moved(node: str) -> str:
-    return f"if it has a new address, run: gitquorum node update {node} --url URL"
-
-
 def _update(node: str, url: str, through: str) -> str:
     return shlex.join(("gitquorum", "node", "update", node, "--url", url, "--node", through))
 
@@ -120,7 +117,7 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
                 f"the other nodes refuse the key of {own.id}: it was removed or never added, "
                 "or its key was replaced"
             )
-            stop = "gitquorum uninstall" if is_here(own) else " && ".join(own.installation.stop)
+            stop = "gitquorum uninstall" if own.is_here else " && ".join(own.installation.stop)
             fix = (
                 f"if it was removed, stop it ({stop}) "
                 "and erase its disk; it can return only under a new name (docs/run/scaling.md)"
@@ -159,33 +156,6 @@ def identities(statuses: Statuses) -> list[Check]:
                 )
             )
     return checks
-
-
-def broker_connections(statuses: Statuses) -> list[Check]:
-    """Even a running broker may be frozen, be blocked by an alarm, or refuse a password."""
-    found = []
-    connected = []
-    for node, state in statuses.items():
-        broker = (state["health"] or {}).get("broker")
-        if not broker:
-            continue
-        # A local broker has its own check.
-        if node.address and (broker.get("name"), broker.get("state")) == ("rabbitmq", "up"):
-            connected.append(node.id)
-        if broker.get("state") == "down":
-            effect = "; pushes continue over HTTP" if state["ready"] else ""
-            said = f"{node.id} cannot use RabbitMQ: {broker['detail']}{effect}"
-            found.append(
-                Check(
-                    "broker connection",
-                    "problem",
-                    said,
-                    "docs/run/troubleshooting.md, The broker is down",
-                )
-            )
-    if found or not connected:
-        return found
-    return [Check("broker connection", "ok", f"RabbitMQ is used by {', '.join(connected)}")]
 
 
 def _refuses_key(url: str) -> bool:

@@ -5,27 +5,19 @@ An outpost that has lost its majority is reported by the recovery check, along w
 that accept the loss.
 """
 
-from collections.abc import Sequence
 from contextlib import suppress
-from functools import partial
-from shlex import quote
 
 from node.answers.outposts import OutpostInfo
+from node.checks.check import Check
+from node.checks.outposts import of_outpost
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once
 from node.client.wording import counted
-from node.command.doctor.check import Check, Statuses
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import ClusterNode
 from node.command.repo.outposts import listed
-from node.protocol.model.reasons import Reason, received
-
-FAILING_S = 60.0
-"""A reconciler retries at least every eight seconds.
-If it keeps failing for this long, it is not expected to recover."""
 
 _STATES = ("starting", "active", "removing")
-
-_check = partial(Check, "outposts")
 
 
 def outposts_reconciled(statuses: Statuses) -> list[Check]:
@@ -47,9 +39,11 @@ def outposts_reconciled(statuses: Statuses) -> list[Check]:
         nodes = in_region or list(seen)
         outpost = max((seen[node] for node in nodes), key=_weight)
         state = max((view["state"] for view in seen.values()), key=_STATES.index)
-        found += _findings(outpost, state, nodes)
+        found += of_outpost(outpost, state, nodes)
     if views and not found:
-        return [_check("ok", f"{counted(len(views), 'outpost')}, with nothing to report")]
+        return [
+            Check("outposts", "ok", f"{counted(len(views), 'outpost')}, with nothing to report")
+        ]
     return found
 
 
@@ -65,90 +59,3 @@ def _weight(view: OutpostInfo) -> tuple[int, ...]:
     """Ranks the nodes' reports about an outpost.
     Reports with problems rank higher, so an outdated report cannot hide them."""
     return view["reachable"], bool(view["problem"]), view["unsent_refs"], view["conflicts"]
-
-
-def _findings(outpost: OutpostInfo, state: str, nodes: Sequence[ClusterNode]) -> list[Check]:
-    """Returns the findings for one outpost.
-    Any of the ``nodes`` may be the outpost's reconciler."""
-    name = f"{outpost['repo_id']}@{outpost['region']}"
-    problem = outpost["problem"]
-    unsent = (
-        f"; {counted(outpost['unsent_refs'], 'ref')} not home" if outpost["unsent_refs"] else ""
-    )
-    found = _conflicts(outpost, name)
-    if needed := outpost.get("pack_bytes_needed"):
-        found.append(_too_large(f"{name}: {problem}{unsent}", outpost["region"], needed, nodes))
-    elif not outpost["reachable"]:
-        found.append(_unreachable(outpost, name, state))
-    elif received(outpost.get("code"), problem) is Reason.HOME_UNREACHABLE:
-        waits = "" if state == "active" else f", so it stays in the state {state}"
-        fix = "restore the link between the regions, or start the nodes of the home region"
-        found.append(
-            _check("problem" if waits else "note", f"{name} cannot reach home{waits}{unsent}", fix)
-        )
-    elif problem:
-        failing_s = outpost.get("problem_seconds", 0)
-        detail = f"{name} has not been reconciled for {failing_s:.0f} s: {problem}{unsent}"
-        fix = (
-            f"remove that cause on the nodes of {outpost['region']}; "
-            "they log it as 'outpost not reconciled', and try again"
-        )
-        found.append(
-            _check("problem", detail, fix) if failing_s >= FAILING_S else _check("note", detail)
-        )
-    elif outpost["unsent_seconds"] >= FAILING_S:
-        found.append(
-            _check(
-                "note",
-                f"{name} is catching up{unsent}, the oldest for {outpost['unsent_seconds']:.0f} s",
-            )
-        )
-    return found
-
-
-def _too_large(detail: str, region: str, needed_bytes: int, nodes: Sequence[ClusterNode]) -> Check:
-    """Advises raising ``pack_bytes_max`` on all the region's nodes, as any may be the reconciler.
-    Only 0.3.0 needs this."""
-    fix = (
-        f"set pack_bytes_max = {needed_bytes} on the nodes of {region}, and restart them; "
-        "it can be lowered again afterwards"
-    )
-    if any(node.address for node in nodes):
-        return _check("problem", detail, fix)
-    start = f"GITQUORUM_PACK_BYTES_MAX={needed_bytes} gitquorum start"
-    commands = (
-        command for node in nodes for command in (f"gitquorum kill {node.id}", f"{start} {node.id}")
-    )
-    return _check("problem", detail, fix, tuple(commands))
-
-
-def _unreachable(outpost: OutpostInfo, name: str, state: str) -> Check:
-    if state == "active":
-        return _check("note", f"no voter of {name} answers; it may have pushes that are not home")
-    region = outpost["region"]
-    detail = (
-        f"the {'start' if state == 'starting' else 'removal'} of {name} waits for its voters, "
-        "and none of them answers"
-    )
-    abandon = f"gitquorum repo edit {quote(outpost['id'])} --no-outpost {region} --accept-loss"
-    fix = (
-        f"bring back the nodes of {region}; if they are lost for good, "
-        f"give up the pushes that are not home: {abandon}"
-    )
-    return _check("problem", detail, fix)
-
-
-def _conflicts(outpost: OutpostInfo, name: str) -> list[Check]:
-    """Reports conflicts. Under the ``manual`` policy, a conflict blocks pushes to its branch on the
-    outpost until a merge."""
-    if not outpost["conflicts"]:
-        return []
-    held = outpost["policy"] == "manual"
-    detail = f"{name} has {counted(outpost['conflicts'], 'conflict')}"
-    if held:
-        detail += ", which the policy manual leaves to a person"
-    fix = (
-        "merge in a clone, with the commands from: "
-        f"gitquorum repo conflicts {quote(outpost['repo_id'])}"
-    )
-    return [_check("problem" if held else "note", detail, fix)]

@@ -12,11 +12,14 @@ Recovery has several steps, and each run of ``doctor`` gives the commands for th
 
 from collections.abc import Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import ACTIVE_MIN
 from node.catalog.references import reference
+from node.checks.check import Check, Loss
+from node.checks.nodes import disk_full
 from node.client.copies import copies
 from node.client.errors import CommandError
 from node.client.records import record
@@ -24,7 +27,6 @@ from node.client.repositories import each_listed
 from node.client.rest import NodeSilent
 from node.client.wording import counted
 from node.command.cluster.availability import Availability, some
-from node.command.doctor.check import Check, Loss
 from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
 from node.protocol.model.quorum import blocking
@@ -76,16 +78,14 @@ def full_disk(cluster: Availability, name: str, reason: str, *, may_drain: bool)
     """Suggests a fix for a full disk.
     ``may_drain`` is true if nothing else is wrong, so the repositories can be moved."""
     place = cluster.by_id[name]
-    detail = f"{name} cannot write: {reason}"
-    where = "its data directory" if place.address else place.data
-    fix = f"free space in {where}, and the node resumes by itself"
+    check = disk_full(name, reason) if place.address else disk_full(name, reason, str(place.data))
     can_drain = may_drain and cluster.has_majority and name in cluster.members
     if not can_drain or _too_few(cluster, [name]):
-        return Check("nodes", "problem", detail, fix)
+        return check
 
-    fix += "; or move its repositories to other nodes, and remove it"
+    fix = f"{check.fix}; or move its repositories to other nodes, and remove it"
     commands = _node(cluster, f"drain {name} --watch", f"remove {name} --yes")
-    return Check("nodes", "problem", detail, fix, commands)
+    return replace(check, fix=fix, commands=commands)
 
 
 # ---------------------------------------------------------------- the steps

@@ -2,8 +2,8 @@
 
 from shlex import quote
 
+from node.checks.check import Check
 from node.client.errors import CommandError
-from node.command.doctor.check import Check
 from node.command.local.home import Home
 from node.command.rotation.holders import survey
 from node.command.rotation.progress import TITLES, KeyState

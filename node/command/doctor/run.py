@@ -14,6 +14,8 @@ from typing import Annotated
 import typer
 from rich.console import Group
 
+from node.checks import backups, health, nodes
+from node.checks.check import Check, by_answer, shown_losses
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent
 from node.client.threads import ends_within
@@ -22,9 +24,7 @@ from node.command.cluster.status import node_statuses
 from node.command.deploy import compose
 from node.command.doctor import (
     alerts,
-    backups,
     certificates,
-    clocks,
     disks,
     dns,
     founding,
@@ -35,7 +35,6 @@ from node.command.doctor import (
     machine,
     mirrors,
     network,
-    nodes,
     outposts,
     rates,
     recovery,
@@ -46,8 +45,8 @@ from node.command.doctor import (
     ssh,
     webhooks,
 )
-from node.command.doctor.check import Check, Statuses, by_answer, shown_losses
 from node.command.doctor.links import LinkTests
+from node.command.doctor.statuses import Statuses
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.command.local.init import PORT
@@ -78,18 +77,11 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
     nodes.nodes_reachable,
     network.identities,
     network.peers_connected,
-    network.broker_connections,
-    settings.open_to_network,
-    settings.cluster_level,
+    health.of_health,
     ssh.ssh_works,
-    disks.disks_encrypted,
     settings.same_program,
     webhooks.same_hooks,
     mirrors.same_targets,
-    nodes.history,
-    clocks.clocks_agree,
-    lfs.large_files,
-    lfs.bucket_works,
     outposts.outposts_reconciled,
 )
 

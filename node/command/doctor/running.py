@@ -1,6 +1,6 @@
 """Checks of a local cluster's processes, ports and broker."""
 
-from node.command.doctor.check import Check
+from node.checks.check import Check
 from node.command.local import brokers, link, processes, sockets
 from node.command.local.home import Cluster, ClusterNode, Home
 

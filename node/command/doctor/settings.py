@@ -1,12 +1,11 @@
-"""Checks of configuration and key files, and of the settings and versions that must match on all
-nodes."""
+"""Checks of configuration and key files, and of the settings that must match on all nodes."""
 
 from contextlib import suppress
 from datetime import UTC, datetime
 from shlex import quote
 
-from node.command.cluster.upgrade import summarize
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.checks.check import Check, by_answer
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.config import LONG_ACCESS_AGE_S, Config, StoredConfig, plain
 from node.crypto.host_keys import read_host_keys
@@ -139,27 +138,3 @@ def same_program(statuses: Statuses) -> list[Check]:
             "install the same program on each node, and name it in node.toml",
         )
     ]
-
-
-def open_to_network(statuses: Statuses) -> list[Check]:
-    """Finds nodes that were upgraded from a release without accounts, and still have none."""
-    fix = (
-        'set access = "tokens" in each node.toml, restart the nodes, and run: '
-        "gitquorum user add NAME --admin"
-    )
-    return [
-        Check(
-            "access",
-            "note",
-            f"anyone who can reach {nodes} can read, change and delete every repository",
-            fix,
-        )
-        for is_open, nodes in by_answer(statuses, "open_to_network").items()
-        if is_open
-    ]
-
-
-def cluster_level(statuses: Statuses) -> list[Check]:
-    """Checks the nodes' versions and the cluster level."""
-    summary = summarize(status["health"] for status in statuses.values())
-    return [Check("versions", summary.severity, summary.detail, summary.fix)] if summary else []

@@ -5,32 +5,22 @@ import os
 from urllib.parse import urlsplit
 
 from node.answers.nodes import Ssh
+from node.checks.check import Check
 from node.client.rest import NodeSilent, at_once, get
 from node.client.urls import is_loopback
-from node.command.doctor.check import Check, Statuses, by_answer
+from node.command.doctor.statuses import Statuses
 from node.command.local.home import ClusterNode
 
 TIMEOUT_S = 10.0
 
 
 def ssh_works(statuses: Statuses) -> list[Check]:
-    checks = []
-    closed = by_answer(statuses, "ssh").get("closed")
-    if closed:
-        checks.append(
-            Check(
-                "ssh",
-                "problem",
-                f"the SSH port is closed on {closed}",
-                "gitquorum status shows the reason",
-            )
-        )
     nodes = [
         node
         for node, state in statuses.items()
         if state["health"] and state["health"].get("ssh", "open") == "open"
     ]
-    return checks + [check for check in at_once(_probe, nodes) if check]
+    return [check for check in at_once(_probe, nodes) if check]
 
 
 def _probe(node: ClusterNode) -> Check | None:

@@ -3,17 +3,16 @@ event."""
 
 from contextlib import suppress
 
-from node.answers.hooks import HookShown
+from node.checks.check import Check, by_answer, grouped
+from node.checks.webhooks import of_webhooks
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
-from node.client.wording import some
-from node.command.access.hooks import covered, listed
-from node.command.doctor.check import Check, Statuses, by_answer, grouped
+from node.command.access.hooks import listed
+from node.command.doctor.statuses import Statuses
 from node.common.text.files import decode
 from node.config import StoredConfig
 from node.crypto.hook_keys import fingerprint
 from node.crypto.keys import read_hook_key
-from node.protocol.model.reasons import Reason, received
 
 _COPY = (
     "find a node that receivers accept (gitquorum hook test NAME --node N), and run: "
@@ -91,47 +90,9 @@ def hooks_run(statuses: Statuses) -> list[Check]:
             url = node.url
             break
 
-    failing = []
     with suppress(NodeSilent, CommandError):  # other checks report a node that does not answer
-        failing = [each for each in listed(url) if each["problem"]] if url else []
-    return _secrets_readable(failing) + _creators_present(failing)
-
-
-def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
-    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore
-    without the old ``hook.key``."""
-    unreadable = [
-        each
-        for each in hooks
-        if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE
-    ]
-    names = [f"{each['name']} ({covered(each)})" for each in unreadable]
-    if names:
-        fix = (
-            "put the old hook.key on every node, "
-            "or set each secret again through GitHub's API (docs/reference/webhooks.md)"
-        )
-        return [
-            Check(
-                "webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix
-            )
-        ]
+        return of_webhooks(listed(url) if url else ())
     return []
-
-
-def _creators_present(hooks: list[HookShown]) -> list[Check]:
-    names = [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]
-    if not names:
-        return []
-    fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"
-    return [
-        Check(
-            "webhooks",
-            "note",
-            f"these hooks have stopped, because their creators lost access: {some(names)}",
-            fix,
-        )
-    ]
 
 
 def _resaved(key: bytes) -> dict[str, str]:

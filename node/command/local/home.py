@@ -81,6 +81,11 @@ class ClusterNode:
         return installation_of(self.id, self.address) if self.address else local(self.id)
 
     @property
+    def is_here(self) -> bool:
+        """Whether this shell can start and stop the node."""
+        return not self.address or (self.installation.kind == "systemd" and self.config.is_file())
+
+    @property
     def metrics_port(self) -> int:
         return self.port + METRICS_ABOVE
 

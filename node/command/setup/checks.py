@@ -16,11 +16,12 @@ from urllib.parse import unquote, urlsplit
 
 from broker.check import BrokerUnfit, Obstacle, check_broker
 from broker.connection import address_of, split
+from node.checks import clocks
+from node.checks.check import Check
 from node.client.rest import Connection, NodeSilent
 from node.client.urls import is_loopback
 from node.command.deploy.machines import PROGRAM, UNITS, listen_host
-from node.command.doctor import clocks, disks, machine
-from node.command.doctor.check import Check
+from node.command.doctor import disks, machine
 from node.command.local import sockets
 from node.command.machine_node import system_path
 from node.command.setup import service

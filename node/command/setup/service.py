@@ -19,11 +19,10 @@ import psutil
 from node.client.errors import CommandError, Exit
 from node.command.deploy.machines import NEEDRESTART, NO_RESTART, PROGRAM, UNIT, UNIT_FILE, UNITS
 from node.command.machine_node import ROOT_VARIABLE, system_path
-from node.common.platform.installation import SERVICE, systemd
+from node.common.platform.installation import BACKUP, SERVICE, systemd
 from node.storage.files import fsync, write_private_text
 
 USER = "gitquorum"
-BACKUP = f"{SERVICE}-backup"
 LOG = systemd().logs
 PROGRAM_TIMEOUT_S = 60.0
 _SEARCHED = (

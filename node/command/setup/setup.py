@@ -16,12 +16,12 @@ import typer
 
 from node.backup import Damaged, Destination, number_at, reading, saved_keys
 from node.catalog.restoration import Restoration
+from node.checks.check import Check
 from node.client.errors import CommandError, Exit
 from node.client.restoration import record_restoration
 from node.client.times import given_time
 from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
-from node.command.doctor.check import Check
 from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.options import Confirm, From
 from node.command.output import Output

@@ -9,12 +9,12 @@ from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.answers.access import AccessPage
 from node.answers.nodes import Ssh
+from node.checks.copies import copies_of
 from node.client.records import change
 from node.client.rest import get
 from node.client.restoration import restoration_at, takeover_advice
 from node.client.trust import fingerprint_of
 from node.command.access import tokens
-from node.command.cluster.copies import copies_of
 from node.command.cluster.nodes import survey
 from node.command.local import authority
 from node.command.local.home import ClusterNode

@@ -3,6 +3,7 @@ decides who may do that. ``node/hooks/mirrors`` updates the targets."""
 
 import asyncio
 from collections.abc import Callable, Sequence
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -11,6 +12,7 @@ from node.access.hooks import OVERWRITES_MAX, Hook, check_pattern
 from node.access.mirrors import check_token, check_url, url_for
 from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import SELF, Credential, Right
+from node.access.terms import Term
 from node.catalog.restoration import awaits_takeover, held_back
 from node.hooks.backlog import id_of
 from node.hooks.sender import Sender
@@ -131,6 +133,21 @@ class MirrorService:
             states += await self._states(found[first : first + PAGE])
         return states
 
+    def overview(self, limit: int) -> list[MirrorState]:
+        """Returns some mirrors for a cluster admin, beginning with those that are behind on this
+        node. It contacts no peer, so the state of the others is unknown."""
+        access = self._access.state
+        busy = (backlog.name for backlog in self._sender.backlogs if backlog.waiting)
+        names = [*islice(busy, limit), *islice(access.names(Term.KIND, "hook"), limit)]
+        hooks = {name: access.hook(name) for name in names}
+        mirrors = [
+            (name, hook)
+            for name, hook in hooks.items()
+            if hook and hook.is_mirror and not hook.ended
+        ]
+        own = self._sender.known_mirror_reports([id_of(*each) for each in mirrors])
+        return self._described(mirrors, MirrorReports(own, is_complete=False))
+
     async def state(self, by: Credential, name: str) -> MirrorState:
         _, record, shown = await self._hooks.find(by, name, mirror=True)
         (state,) = await self._states([(record, shown)])
@@ -144,6 +161,9 @@ class MirrorService:
         reports = MirrorReports(
             (report for answer in answers for report in answer), is_complete=is_complete
         )
+        return self._described(mirrors, reports)
+
+    def _described(self, mirrors: Sequence[Named], reports: MirrorReports) -> list[MirrorState]:
         access = self._access.state
         return [
             reports.state(access, name, shown, self._delivery.hold(name, shown), self._access.now)

@@ -3,6 +3,7 @@
 from dataclasses import dataclass, replace
 from typing import Literal
 
+from node.answers.nodes import IgnoredSetting
 from node.crypto.host_keys import HostKeys
 from node.hooks.sender import Sender
 from node.maintenance.repair.backfill import Backfill
@@ -15,6 +16,7 @@ from node.protocol.levels import FINAL, Levels
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
+from node.service.cluster.ignored_settings import IgnoredSettings
 from node.service.cluster.problems import NodeProblems
 from node.service.cluster.readiness import NodeReadiness
 from node.service.degradation import Cause
@@ -102,6 +104,7 @@ class NodeState:
     being_removed: bool = False
     uncounted_by: tuple[NodeId, ...] = ()
     """The peers that do not count this node in their quorums yet, since it has started."""
+    ignored_settings: tuple[IgnoredSetting, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,6 +142,7 @@ class NodeStatus:
     data: DataStatus
     hooks: Sender
     host_keys: HostKeys | None
+    ignored_settings: IgnoredSettings
 
     def on_probe_passed(self) -> None:
         self.readiness.balancers.on_probe_passed()
@@ -195,5 +199,6 @@ class NodeStatus:
             cannot_forward=self.readiness.cannot_forward,
             being_removed=self.readiness.is_being_removed,
             uncounted_by=self.readiness.arrival.awaited,
+            ignored_settings=self.ignored_settings.current(),
         )
         return self.data.added_to(state)

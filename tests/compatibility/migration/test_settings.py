@@ -8,8 +8,8 @@ import sys
 import pytest
 
 from api.app import create_app
+from node.checks.health import open_to_network
 from node.client.errors import CommandError
-from node.command.doctor.settings import open_to_network
 from node.command.local.home import BrokerChoice, Cluster, ClusterNode
 from node.command.local.migration import missing_in_compose, prepare_migration
 from node.config import Config

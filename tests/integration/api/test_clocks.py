@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.access.rules import UNDECIDED_EXPIRY
-from node.command.doctor.clocks import clocks_agree
+from node.checks.clocks import clocks_agree
 from node.command.doctor.network import identities
 from node.command.local.home import ClusterNode
 from node.protocol.model.times import END_MS, Now

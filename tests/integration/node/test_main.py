@@ -13,9 +13,11 @@ import typer
 from structlog.testing import capture_logs
 
 import node.__main__ as command
+from node.checks import nodes
+from node.checks.health import disks_encrypted
 from node.client.errors import CommandError, Exit
 from node.command.commands import SECTIONS
-from node.command.doctor import disks, machine, nodes, running, settings
+from node.command.doctor import machine, running, settings
 from node.command.doctor.run import doctor
 from node.command.local import faults
 from node.command.local.home import ClusterNode, Home
@@ -224,9 +226,7 @@ def test_doctor_compares_the_machine_reports_of_all_nodes() -> None:
     )
     said = dict(zip(places, answers, strict=True))
     assert [found.state for found in nodes.nodes_reachable(said)] == ["ok", "ok", "ok", "problem"]
-    assert [
-        (found.state, found.detail.split(": ")[1]) for found in disks.disks_encrypted(said)
-    ] == [
+    assert [(found.state, found.detail.split(": ")[1]) for found in disks_encrypted(said)] == [
         ("ok", "node-1"),
         ("note", "node-2"),
         ("note", "node-3"),

@@ -8,6 +8,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from node.access import operators
+from node.checks.outposts import of_outpost
 from node.client.rest import acting_with
 from node.command.cluster.status import node_status
 from node.command.doctor import outposts
@@ -63,7 +64,7 @@ async def test_doctor_reports_a_stuck_backlog_until_the_cause_is_fixed(tmp_path)
         await w.wait_for(lambda: report(w).problem)
         assert await findings(w, who="bob") == []
         assert [each.state for each in await findings(w)] == ["note"]
-        with patch.object(outposts, "FAILING_S", 0.1):
+        with patch("node.checks.outposts.FAILING_S", 0.1):
             (found,) = await findings(w)
         assert found.state == "problem"
         assert "has not been reconciled" in found.detail
@@ -137,6 +138,6 @@ def test_doctor_suggests_raising_the_pack_limit_if_a_region_runs_an_older_releas
         "region": "eu",
         "problem": "too large",
     }
-    (found,) = outposts._findings(shown | {"pack_bytes_needed": 5000}, "active", [])
+    (found,) = of_outpost(shown | {"pack_bytes_needed": 5000}, "active", [])
     assert found.state == "problem"
     assert "set pack_bytes_max = 5000 on the nodes of eu" in found.fix

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.access.rules import Credential
-from node.command.doctor.clocks import clocks_agree
+from node.checks.clocks import clocks_agree
 from node.command.local.home import ClusterNode
 from node.maintenance.housekeeping import history_compaction, obsolete_packs, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind

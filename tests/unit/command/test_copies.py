@@ -2,8 +2,8 @@
 
 import pytest
 
-from node.command.cluster.copies import copies_of
-from node.command.doctor.nodes import zones_known
+from node.checks.copies import copies_of
+from node.checks.nodes import zones_known
 
 ADD = "gitquorum node add NAME --url URL"
 WATCH = "gitquorum node list --watch"

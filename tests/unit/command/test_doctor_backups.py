@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.catalog.backup_schedules import DAY_MS, HOUR_MS, Plan, Results, Run, Schedule
-from node.command.doctor.backups import scheduled_backups
+from node.checks.backups import scheduled_backups
 from node.command.local.home import ClusterNode
 from node.service.backups.report import report
 

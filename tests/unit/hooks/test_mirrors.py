@@ -639,3 +639,18 @@ async def test_a_mirror_needs_level_6():
     async with MirrorCluster(level=5) as cluster:
         with pytest.raises(RecordRefused, match="level 6"):
             await cluster.mirror()
+
+
+@simulated
+async def test_the_sender_s_own_view_shows_a_failure_and_no_view_claims_success():
+    def views():
+        boxes = cluster.boxes.values()
+        return {each.state for box in boxes for each in box.service.mirrors.overview(50)}
+
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        assert "current" not in views()
+        cluster.theirs[MAIN] = FOREIGN
+        await cluster.put(MAIN, 2)
+        await cluster.fails_with("conflict")
+        assert "failing" in views()

@@ -8,7 +8,7 @@ import pytest
 
 from api.app import create_app
 from node import __version__
-from node.command.cluster.upgrade import summarize
+from node.checks.versions import summarize
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import DiskFull
 from node.protocol.levels import FINAL, HIGHEST, INITIAL, UNAWARE

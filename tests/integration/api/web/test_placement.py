@@ -18,7 +18,7 @@ async def test_only_admins_see_placement_and_moves(tmp_path, monkeypatch):
         monkeypatch.setattr(web.service.nodes, "report", lambda: report)
         page = await admin.reads("/-/cluster")
         for text in (
-            "Replicas: 3. Rebalancing.",
+            "1 copy of each repository; 3 are wanted. Rebalancing.",
             "1 repository has too few",
             "zone east",
             "30 incoming 12 repositories",

@@ -6,7 +6,7 @@ from datetime import datetime
 
 from node.access.operators import VALID_S
 from node.answers.nodes import Health
-from node.command.doctor.check import Check, Statuses
+from node.checks.check import Check, Reports
 
 SKEW_S_MAX = 5
 """The maximum clock skew. The ``ClockSkew`` alert uses the same limit."""
@@ -14,7 +14,7 @@ SKEW_S_MAX = 5
 _SYNCHRONIZE = "on each node's machine: timedatectl set-ntp true"
 
 
-def clocks_agree(statuses: Statuses) -> list[Check]:
+def clocks_agree(statuses: Reports) -> list[Check]:
     found = []
     undecided = dict[str, Health]()
     for node, state in statuses.items():

@@ -4,15 +4,16 @@ from functools import partial
 from urllib.parse import urlsplit
 
 from node.answers.members import ListedNodes
-from node.command.cluster.copies import copies_of
-from node.command.cluster.status import NodeStatus
-from node.command.doctor.check import Check, NodeCommand, Statuses, by_answer
-from node.command.doctor.network import if_moved
-from node.command.local.home import ClusterNode
+from node.checks.check import Check, CheckedNode, NodeCommand, NodeStatus, Reports, by_answer
+from node.checks.copies import copies_of
 from node.common.platform.installation import helm_release, installation_of
+from node.common.platform.operator_files import RESCUED
+from node.common.text.wording import counted
 from node.crypto.validity import RENEW, helm_remedy
 from node.protocol.model.reasons import Reason, from_code
 from node.protocol.model.released_text import Symptom
+
+RESCUE = "gitquorum repo rescue --yes"
 
 _DEGRADED = {
     "disk_slow": (
@@ -37,7 +38,7 @@ _DEGRADED = {
 Full and failed disks have their own checks."""
 
 
-def nodes_reachable(statuses: Statuses) -> list[Check]:
+def nodes_reachable(statuses: Reports) -> list[Check]:
     """Checks that each node is ready.
     Full disks and stopped local nodes are reported by other checks."""
     found = []
@@ -74,7 +75,7 @@ def nodes_reachable(statuses: Statuses) -> list[Check]:
     return found
 
 
-def history(statuses: Statuses) -> list[Check]:
+def history(statuses: Reports) -> list[Check]:
     """Reports incomplete history.
     A node can become ready while it is still downloading older history (K10)."""
     members = {
@@ -140,7 +141,22 @@ def is_full(state: NodeStatus) -> bool:
     return bool(state["serving"]) and (is_degraded or _has(state, Symptom.DISK_FULL))
 
 
-def removed(node: ClusterNode, *, healthy: bool) -> Check:
+def disk_full(node: str, reason: str, folder: str = "its data directory") -> Check:
+    fix = f"free space in {folder}, and the node resumes by itself"
+    return Check("nodes", "problem", f"{node} cannot write: {reason}", fix)
+
+
+def rescued_repositories(node: str, count: int) -> Check:
+    kept = counted(count, "repository", "repositories")
+    detail = f"{node} has {kept} in {RESCUED}, with pushes that may exist only there"
+    fix = (
+        "copy the pushes into new repositories, or delete the folders "
+        "(docs/run/recovery.md, Data that was kept aside)"
+    )
+    return Check("kept aside", "problem", detail, fix)
+
+
+def removed(node: CheckedNode, *, healthy: bool) -> Check:
     """Reports a removed node that is still in a local cluster's folder.
     The suggested fix stops it and needs a majority."""
     detail = f"{node.id} was removed from the cluster, but is still set up here"
@@ -153,7 +169,7 @@ def removed(node: ClusterNode, *, healthy: bool) -> Check:
     )
 
 
-def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
+def _not_serving(node: CheckedNode, state: NodeStatus) -> Check:
     installation = node.installation
     problem = partial(Check, "nodes", "problem", state["reason"] or "")
     if not node.address:
@@ -173,7 +189,7 @@ def _not_serving(node: ClusterNode, state: NodeStatus) -> Check:
     return problem(fix).at(node, *installation.start)
 
 
-def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
+def _not_ready(node: CheckedNode, state: NodeStatus) -> Check:
     """Reports a node that is serving requests but refuses writes."""
     standing = (state["health"] or {}).get("standing")
     problem = partial(Check, "nodes", "problem", f"{node.id} cannot write: {state['reason']}")
@@ -197,9 +213,13 @@ def _not_ready(node: ClusterNode, state: NodeStatus) -> Check:
     )
 
 
-def _degraded(node: ClusterNode, state: NodeStatus) -> Check | None:
+def _degraded(node: CheckedNode, state: NodeStatus) -> Check | None:
     cause = (state.get("health") or {}).get("degraded", "")
     if cause not in _DEGRADED:
         return None
     kind, fix = _DEGRADED[cause]
     return Check("nodes", kind, f"{node.id} is degraded ({cause}): {state['reason']}", fix)
+
+
+def if_moved(node: str) -> str:
+    return f"if it has a new address, run: gitquorum node update {node} --url URL"

@@ -1,12 +1,12 @@
 """Reports the scheduled backups and their verification, by the nodes' own verdict."""
 
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from node.answers.backups import ScheduledBackup
-from node.command.doctor.check import Check, Statuses
-from node.command.local.home import ClusterNode
-from node.command.setup.service import BACKUP
+from node.answers.nodes import Health
+from node.checks.check import Check, CheckedNode, Reports
+from node.common.platform.installation import BACKUP
 
 OLD_AGE_S_MAX = 26 * 3600
 """The age at which the nightly backup of a 0.6.0 node is overdue."""
@@ -14,7 +14,7 @@ OLD_AGE_S_MAX = 26 * 3600
 _STATES = {"ok": "ok", "failed": "problem", "overdue": "problem"}
 
 
-def scheduled_backups(statuses: Statuses) -> list[Check]:
+def scheduled_backups(statuses: Reports) -> list[Check]:
     """A cluster may be backed up from elsewhere, so the lack of a schedule is only a note."""
     reports = {node: state["health"] or {} for node, state in statuses.items()}
     # A node that reaches a majority knows the latest runs.
@@ -23,13 +23,13 @@ def scheduled_backups(statuses: Statuses) -> list[Check]:
         for report in sorted(reports.values(), key=lambda each: each.get("write_ready", False))
         for each in report.get("backups", ())
     }
-    found = [check for each in schedules.values() for check in _of_schedule(each, statuses)]
+    found = [check for each in schedules.values() for check in _of_schedule(each, reports)]
     for node, report in reports.items():
         age_s = report.get("backup_age_s")
         if "backups" not in report and age_s is not None:
             found.append(_of_old_node(node, age_s))
 
-    is_local = any(node.installation.kind == "local" for node in statuses)
+    is_local = any(node.installation.kind == "local" for node in reports)
     if found or is_local or not any("backup_age_s" in each for each in reports.values()):
         return found
     detail = "no backup is scheduled"
@@ -39,13 +39,15 @@ def scheduled_backups(statuses: Statuses) -> list[Check]:
     return [Check("backup", "note", detail, fix)]
 
 
-def _of_schedule(schedule: ScheduledBackup, statuses: Statuses) -> Iterator[Check]:
+def _of_schedule(
+    schedule: ScheduledBackup, reports: Mapping[CheckedNode, Health]
+) -> Iterator[Check]:
     backup = schedule["backup"]
     verification = schedule["verification"]
     owner = schedule["node_id"]
     name = schedule["destination"] + (f" on {owner}" if owner else "")
     destination = shlex.quote(schedule["destination"])
-    node = next((each for each in statuses if each.id == owner), None)
+    node = next((each for each in reports if each.id == owner), None)
 
     if owner and node is None:
         detail = f"{name} gets no more backups, because that node has left the cluster"
@@ -55,7 +57,7 @@ def _of_schedule(schedule: ScheduledBackup, statuses: Statuses) -> Iterator[Chec
         return
 
     check = Check("backup", _STATES.get(backup["state"], "note"), f"{name}: {backup['detail']}")
-    if node and not statuses[node]["health"]:
+    if node and not reports[node]:
         detail = f"{check.detail}; no backup is made while {owner} is down"
         fix = f"start {owner}, or schedule backups to a bucket, which any node can write to"
         yield Check("backup", "problem", detail, fix)
@@ -81,7 +83,7 @@ def _with_advice(detail: str, destination: str) -> Check:
     )
 
 
-def _of_old_node(node: ClusterNode, age_s: int) -> Check:
+def _of_old_node(node: CheckedNode, age_s: int) -> Check:
     """0.6.0 reports the age of its schedule if it has no backup, so a low age proves nothing."""
     if age_s <= OLD_AGE_S_MAX:
         detail = f"{node.id} has a nightly backup that is not overdue, but may not have run yet"
@@ -91,7 +93,7 @@ def _of_old_node(node: ClusterNode, age_s: int) -> Check:
     )
 
 
-def _with_timer_advice(detail: str, node: ClusterNode) -> Check:
+def _with_timer_advice(detail: str, node: CheckedNode) -> Check:
     fix = (
         "remove the cause that this shows, and run the backup: "
         f"{node.installation.advice(f'journalctl -u {BACKUP}')}"

@@ -6,19 +6,15 @@ just joined counts for a repository only when it has received its copy.
 """
 
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from urllib.parse import urlsplit
 
 from node.answers.members import ListedNode, ListedNodes
-from node.client.errors import CommandError
-from node.client.rest import NodeSilent, get
-from node.command.cluster.nodes import PATH
 from node.common.platform.installation import helm_release
+from node.common.text.wording import counted
 
 ENOUGH = 3
 """The fewest copies with which a majority survives the failure of one machine."""
-TIMEOUT_S = 5.0
 
 _WATCH = "gitquorum node list --watch"
 _ONE = (
@@ -43,16 +39,6 @@ class Copies:
 
     def __str__(self) -> str:
         return f"{self.detail}; {self.fix}"
-
-
-def copies_at(url: str, *, local: bool = False) -> Copies | None:
-    """Asks a node. Returns ``None`` if there are enough copies, or if the node does not show its
-    list to the caller."""
-    with suppress(NodeSilent, CommandError):
-        answer = get(url, PATH, TIMEOUT_S)
-        if answer.ok:
-            return copies_of(answer.body_as(ListedNodes), local=local)
-    return None
 
 
 def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
@@ -84,6 +70,17 @@ def copies_of(listed: ListedNodes, *, local: bool = False) -> Copies | None:
     return Copies(
         count, complete, detail, _fix(listed, members, region if len(regions) > 1 else "", local)
     )
+
+
+def copies_in_words(listed: ListedNodes) -> str:
+    """Says how many copies the home region's nodes can hold, and how many are wanted."""
+    count = _count(listed, [each for each in listed["nodes"] if each["region"] == listed["home"]])
+    words = f"{counted(count, 'copy', 'copies')} of each repository"
+    if count > 1 and (listed["under_replicated"] or not listed["settled"]):
+        words = f"Up to {words}"
+    if listed["replicas"] not in ("all", count):
+        words += f"; {counted(int(listed['replicas']), 'is', 'are')} wanted"
+    return words
 
 
 def _having(members: Members, *states: str) -> int:

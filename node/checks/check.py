@@ -1,15 +1,13 @@
-"""Data types for ``doctor``: the result of a check, and the node statuses used as input."""
+"""The result of a check, and the node statuses used as input."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Literal
+from typing import Any, Literal, NotRequired, Protocol, TypedDict, TypeVar
 
 from node.access.records import ACCESS_REPOSITORY
-from node.command.cluster.status import NodeStatus
-from node.command.local.home import ClusterNode
+from node.answers.nodes import Health
+from node.common.platform.installation import Installation
 
-Statuses = Mapping[ClusterNode, NodeStatus]
-"""The result of ``node_status`` for each node."""
 Compared = Literal[
     "encrypted",
     "history_whole",
@@ -26,7 +24,6 @@ Compared = Literal[
 """The fields of a health report by which checks group the nodes."""
 LOSSES_SHOWN = 50
 NAMES_SHOWN = 4
-NODES_AT_ONCE = 64
 
 
 @dataclass(frozen=True, slots=True)
@@ -86,9 +83,9 @@ class Check:
     elsewhere: tuple[NodeCommand, ...] = ()
     """Further commands of the fix, which must be run on other machines, or outside a container."""
 
-    def at(self, node: ClusterNode, *commands: str) -> "Check":
+    def at(self, node: "CheckedNode", *commands: str) -> "Check":
         """Adds commands that must be run where ``node`` is installed."""
-        if is_here(node):
+        if node.is_here:
             return replace(self, commands=(*self.commands, *commands))
         return replace(
             self,
@@ -99,18 +96,61 @@ class Check:
         )
 
 
+class NodeStatus(TypedDict):
+    """A node's process, its readiness, and its own health report."""
+
+    id: str
+    url: str
+    pid: int | None
+    running: bool
+    serving: bool
+    ready: bool
+    reason: str | None
+    health: Health | None
+    seen_by: NotRequired[str]
+    reason_code: NotRequired[str]
+    """Why the node does not answer, if that has a code."""
+
+
+class CheckedNode(Protocol):
+    """What the advice needs to know about a node."""
+
+    @property
+    def id(self) -> str: ...
+
+    @property
+    def url(self) -> str: ...
+
+    @property
+    def address(self) -> str:
+        """The node's URL, or an empty string if the caller manages its process."""
+
+    @property
+    def installation(self) -> Installation: ...
+
+    @property
+    def is_here(self) -> bool:
+        """Whether the node's commands work where the advice is read."""
+
+
+_Node = TypeVar("_Node", bound=CheckedNode)
+
+
+class Reports(Protocol):
+    """Each node's status. Unlike ``Mapping``, this type accepts any kind of node as the key."""
+
+    def items(self) -> Iterable[tuple[CheckedNode, NodeStatus]]: ...
+
+    def values(self) -> Iterable[NodeStatus]: ...
+
+
 def listed(names: Sequence[str]) -> str:
     more = len(names) - NAMES_SHOWN
     shown = ", ".join(names[:NAMES_SHOWN])
     return f"{shown} and {more} more" if more > 0 else shown
 
 
-def is_here(node: ClusterNode) -> bool:
-    """Whether this shell can start and stop the node."""
-    return not node.address or (node.installation.kind == "systemd" and node.config.is_file())
-
-
-def by_answer(statuses: Statuses, field: Compared) -> dict[Any, str]:
+def by_answer(statuses: Reports, field: Compared) -> dict[Any, str]:
     """Groups the nodes by the value of one field in their health reports.
     Only cluster admins can see these fields."""
     return grouped(
@@ -122,7 +162,7 @@ def by_answer(statuses: Statuses, field: Compared) -> dict[Any, str]:
     )
 
 
-def grouped(answers: Mapping[ClusterNode, object]) -> dict[Any, str]:
+def grouped(answers: Mapping[_Node, object]) -> dict[Any, str]:
     """Maps each answer to the names of the nodes that gave it."""
     found: dict[object, list[str]] = {}
     for node, answer in answers.items():

@@ -1,0 +1,62 @@
+"""Sums up the nodes' versions and the cluster level."""
+
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from node.answers.nodes import Health
+from node.checks.check import Check, Reports
+from node.protocol.levels import LOWEST
+
+
+def cluster_level(statuses: Reports) -> list[Check]:
+    """Checks the nodes' versions and the cluster level."""
+    summary = summarize(status["health"] for status in statuses.values())
+    return [Check("versions", summary.severity, summary.detail, summary.fix)] if summary else []
+
+
+class Summary(NamedTuple):
+    """Versions and level in one line. ``severity`` is ``ok``, ``note`` or ``problem``."""
+
+    level: int
+    severity: str
+    detail: str
+    fix: str = ""
+
+
+def summarize(reports: Iterable[Health | None]) -> Summary | None:
+    """Summarizes the nodes' ``/health`` reports.
+    Returns ``None`` if no report has a version (only admins see versions)."""
+    nodes = [
+        Health(level=LOWEST, supported_level=LOWEST) | report
+        for report in reports
+        if report and report.get("version")
+    ]
+    if not nodes:
+        return None
+    level = max(node["level"] for node in nodes)
+    versions = {node["version"] for node in nodes}
+    mixed = len(versions) > 1
+    if mixed:
+        running = ", ".join(f"{node['node_id']} runs {node['version']}" for node in nodes)
+    else:
+        running = f"version {min(versions)}"
+    detail = f"{running}, cluster level {level}"
+    needed = max(node.get("prepared_level", LOWEST) for node in nodes)
+    outdated = ", ".join(node["node_id"] for node in nodes if node["supported_level"] < needed)
+    if outdated:
+        return Summary(
+            level,
+            "problem",
+            f"{detail}; too old for level {needed}: {outdated}",
+            f"upgrade {outdated}",
+        )
+    if mixed or any(node["level"] < needed for node in nodes):
+        return Summary(
+            level, "note", f"{detail}; an upgrade is in progress", "gitquorum upgrade status"
+        )
+    available = min(node["supported_level"] for node in nodes)
+    if available > level:
+        return Summary(
+            level, "note", f"{detail}; level {available} is available", "gitquorum upgrade finalize"
+        )
+    return Summary(level, "ok", detail)

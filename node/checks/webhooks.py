@@ -1,0 +1,57 @@
+"""Finds the webhooks that send nothing until a person acts."""
+
+from collections.abc import Iterable
+
+from node.answers.hooks import HookShown
+from node.answers.mirrors import MirrorShown
+from node.checks.check import Check
+from node.common.text.wording import some
+from node.protocol.model.reasons import Reason, received
+
+
+def of_webhooks(hooks: Iterable[HookShown]) -> list[Check]:
+    failing = [each for each in hooks if each["problem"]]
+    return _secrets_readable(failing) + _creators_present(failing)
+
+
+def covered(hook: HookShown | MirrorShown) -> str:
+    """Describes a hook's repositories, and the refs to which it is limited."""
+    names = [*hook["repos"], *(f"{name} (in the trash)" for name in hook.get("trashed", ()))]
+    return " ".join(names) + (f", only {' '.join(hook['refs'])}" if hook.get("refs") else "")
+
+
+def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
+    """Reports hooks with a user-supplied secret that cannot be decrypted, e.g. after a restore
+    without the old ``hook.key``."""
+    unreadable = [
+        each
+        for each in hooks
+        if received(each.get("code"), each["problem"]) is Reason.SECRET_UNREADABLE
+    ]
+    names = [f"{each['name']} ({covered(each)})" for each in unreadable]
+    if names:
+        fix = (
+            "put the old hook.key on every node, "
+            "or set each secret again through GitHub's API (docs/reference/webhooks.md)"
+        )
+        return [
+            Check(
+                "webhooks", "problem", f"hook.key cannot decrypt the secrets of {some(names)}", fix
+            )
+        ]
+    return []
+
+
+def _creators_present(hooks: list[HookShown]) -> list[Check]:
+    names = [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]
+    if not names:
+        return []
+    fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"
+    return [
+        Check(
+            "webhooks",
+            "note",
+            f"these hooks have stopped, because their creators lost access: {some(names)}",
+            fix,
+        )
+    ]

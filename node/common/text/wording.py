@@ -1,0 +1,17 @@
+"""Formats counts and lists for messages."""
+
+from collections.abc import Sequence
+
+SHOWN_MAX = 10
+
+
+def some(items: Sequence[object]) -> str:
+    """Names the first few items, and counts the others."""
+    text = ", ".join(map(str, items[:SHOWN_MAX]))
+    if len(items) > SHOWN_MAX:
+        text += f" and {len(items) - SHOWN_MAX:,} more"
+    return text
+
+
+def counted(count: int, one: str, many: str = "") -> str:
+    return f"{count:,} {one if count == 1 else many or f'{one}s'}"
