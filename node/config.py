@@ -933,7 +933,7 @@ class Config(BaseSettings):
         paths = {
             name: folder / path for name in PATHS if (path := getattr(config, name)) is not None
         }
-        return cls(**{**config.model_dump(), **paths})
+        return cls(**{**config.model_dump(exclude_unset=True), **paths})
 
     @field_validator("public_url", "lfs_endpoint", "bundle_url")
     @classmethod

@@ -99,6 +99,7 @@ from node.service.admin.sign_ins import SignIns
 from node.service.backups.scheduler import BackupScheduler
 from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.delegated import DelegatedWrites
+from node.service.cluster.ignored_settings import IgnoredSettings
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
@@ -276,6 +277,8 @@ class Runtime:
         )
         for follower in node_followers:
             self.nodes.subscribe(follower.on_nodes_changed)
+        ignored_settings = self.service.status.ignored_settings
+        self.nodes.subscribe(ignored_settings.log_new)
 
         self.cluster.catalog.subscribe(
             placement.access,
@@ -284,6 +287,7 @@ class Runtime:
             lambda tags: admin.mirror_rollbacks.on_lists_changed(),
             admin.outposts.on_lists_changed,
             lambda tags: rebalancer.enter(),
+            lambda tags: ignored_settings.log_new(),
         )
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)
@@ -317,6 +321,7 @@ class Runtime:
         self.readiness.started = True
 
         identity = self.storage.journal.identity
+        self.service.status.ignored_settings.log_new()
         log.info(
             "node started",
             node=identity.node,
@@ -649,6 +654,7 @@ class Health:
             data=self.data,
             hooks=placement.hooks,
             host_keys=adapters.host_keys,
+            ignored_settings=IgnoredSettings(env.config, cluster),
         )
 
 

@@ -4,7 +4,7 @@
 import sqlite3
 from pathlib import Path
 
-from node.command.doctor.check import Check
+from node.checks.check import Check
 from node.command.integrity.journals import copied
 from node.command.local.home import Cluster
 from node.ports.errors import StorageError

@@ -33,6 +33,7 @@ from node.command.schedule.secrets import secrets_of
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
 from node.command.setup.machine import DryRun, machine_of, show_first
+from node.common.platform.installation import BACKUP
 from node.protocol.features import Feature
 
 
@@ -201,7 +202,7 @@ class _Command:
         if schedule is None:
             raise CommandError("no backup is scheduled", Exit.NOT_FOUND)
         if schedule["timer"]:
-            advice = f"run on {schedule['node_id']}: systemctl start {service.BACKUP}"
+            advice = f"run on {schedule['node_id']}: systemctl start {BACKUP}"
             raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
         if schedule["backup"]["state"] == "held":
             raise CommandError(schedule["backup"]["detail"])
