@@ -23,7 +23,7 @@ from node.backup.restore import restoring
 from node.backup.retention import Keep
 from node.backup.source import Source
 from node.backup.stores.encryption import new_secret, secret_in
-from node.backup.verify import Damage, ListedBackup, Verified, verify_backups
+from node.backup.verify import Damage, ListedBackup, Verified, gaps_of, verify_backups
 from node.storage.s3.credential_source import CredentialSource
 
 __all__ = [
@@ -45,6 +45,7 @@ __all__ = [
     "Verified",
     "check_destination",
     "file_of",
+    "gaps_of",
     "is_encrypted",
     "is_url",
     "make_backup",

@@ -1,8 +1,10 @@
 """Saves a snapshot of each repository, along with the packs and large files that the folder lacks.
 
 Each repository is captured at its own point in time. The access records are read before and after
-the repositories. If a record changed in between, its repository is read again. Thus refs are never
-saved with another repository's access rights.
+the repositories. If both a record and its repository changed in between, the repository is read
+again, a few times. After that, it is enough that the ID still belongs to the same repository. If it
+was erased and created again, the backup lists it as unsure, and the command fails. Thus refs are
+never restored with another repository's access rights.
 
 Repositories are saved by id, with the names that they had in the last read of the access records.
 The trash is left out. An outpost is read before its home, so a push that is forwarded home in the
@@ -58,7 +60,7 @@ from node.service.read.incomplete import unfinished_command
 SNAPSHOTS_MAX = 20
 """How many snapshots to try for a repository whose packs are replaced while they are copied."""
 ROUNDS_MAX = 5
-"""The maximum number of passes over repositories whose access records keep changing."""
+"""How often the access records are read again, in search of a moment that the refs share."""
 ATTEMPTS_MAX = 8
 """How often a run looks again because another run or a pruner has changed the bucket."""
 FILES_SHOWN = 10
@@ -91,7 +93,7 @@ def make_backup(
         pruned = Pruned()
         prune_error = None
         try:
-            if keep and not made.missed:
+            if keep and not made.unsure:
                 pruned = remove_old(folder, keep)
         except (CommandError, TemporaryFileFailed, BucketFailed) as error:
             prune_error = str(error)
@@ -205,6 +207,11 @@ def _latest(source: Source, folder: Folder, reporter: Reporter) -> Backup | None
     return None
 
 
+def _was_erased(present: Register, *, since: Saved | None) -> bool:
+    """Whether the ID has passed to another repository since a snapshot, or ever without one."""
+    return present.deleted_at_version > (since.position.version if since else 0)
+
+
 class Run:
     """One backup in progress. Only one snapshot is in memory at a time.
     The per-repository entries are stored on disk."""
@@ -234,6 +241,8 @@ class Run:
         self._progress = Progress(reporter)
         self._saved = DiskMap(Saved, before.items())
         self._missed: dict[RepoId, str] = {}
+        self._recreated: set[RepoId] = set()
+        """The IDs in the current pass whose repository was erased since its previous snapshot."""
         self._lists = Lists()
         self._lists_version = 0
 
@@ -244,32 +253,45 @@ class Run:
             del self._saved[lost]
         names.pop(ACCESS_REPOSITORY.key, None)
 
-        due = names
         version = self._save_rights()
-        for _ in range(ROUNDS_MAX):
-            self._save_all(due)
+        self._save_all(names)
+        for rounds_left in reversed(range(ROUNDS_MAX)):
             since = version
             version = self._save_rights()
-            moved = self._changed_tags(since, version)
-            listings = {key: self._lists.get(key) for key in map(key_of, moved) if key}
-            relisted = {key: listing for key, listing in listings.items() if listing}
-            successors = [key for key, listing in relisted.items() if listing.follows in names]
-            names.update(dict.fromkeys(successors, True))
-            examined = names if moved else ()
-            due = disk_set(
-                name
-                for name in examined
-                if name in relisted or tag_of(self._lists.subject(name)) in moved
-            )
+            edited = self._edited(names, self._changed_tags(since, version))
+            due = disk_set(key for key in edited if not self._holds(key, exactly=rounds_left > 0))
+            due.update({home: True for home in map(self._lists.home_id, due) if home in names})
+            self._save_all(due)
             if not due:
                 break
-            due.update({home: True for home in map(self._lists.home_id, due) if home in names})
-        for name in due:
-            self._reporter.warning(
-                f"the rights of {self._lists.name_of(name)} keep changing: "
-                "a restore of this backup leaves them out"
-            )
-        return self._result(at, unsure=tuple(sorted({*due, *self._missed})))
+        # The last pass came after the last read of the records.
+        return self._result(at, unsure=tuple(sorted({*self._recreated, *self._missed})))
+
+    def _edited(self, names: DiskMap[RepoId, bool], tags: set[RefName]) -> Iterator[RepoId]:
+        """Returns the repositories whose names or rights are in these tags.
+        Those that have taken over the name of one in ``names`` are added there."""
+        listings = {key: self._lists.get(key) for key in map(key_of, tags) if key}
+        relisted = {key: listing for key, listing in listings.items() if listing}
+        successors = [key for key, listing in relisted.items() if listing.follows in names]
+        names.update(dict.fromkeys(successors, True))
+        examined = names if tags else ()
+        return (
+            key for key in examined if key in relisted or tag_of(self._lists.subject(key)) in tags
+        )
+
+    def _holds(self, key: RepoId, *, exactly: bool) -> bool:
+        """Whether the saved snapshot fits the records that were read after it: the repository has
+        not been erased since. With ``exactly``, it has not changed at all."""
+        saved = self._saved.get(key)
+        if saved is None or key in self._missed or not self._is_wanted(key):
+            return False
+        try:
+            if exactly:
+                return self._source.is_at(key, saved.position)
+            found = self._source.snapshot(key)
+        except CommandError:
+            return False  # saving it again reports the error, if that lasts
+        return found is not None and not _was_erased(found[0], since=saved)
 
     def _changed_tags(self, since: int, version: int) -> set[RefName]:
         """Returns the tags of names and rights that have changed between the two versions."""
@@ -322,6 +344,7 @@ class Run:
         return self._lists_version
 
     def _save_all(self, names: Collection[RepoId]) -> None:
+        self._recreated.clear()
         total = len(names)
         in_a_row = 0
         outposts = filter(self._lists.outpost, names)
@@ -350,6 +373,7 @@ class Run:
         self.incomplete.pop(name, None)
         self.never_uploaded.pop(name, None)
         self.unsearched.discard(name)
+        self.unfinished.discard(name)
         had = None
         if before and self._folder.stored.can_reuse(file_of(before.snapshot, "snapshot")):
             if self._keep_unchanged(name, before):
@@ -369,6 +393,8 @@ class Run:
             # A lost large file must not prevent the backup of the commits.
             if not lacking or (lacking == failed and not pack):
                 self._note_gaps(name, unfinished_command(register), files)
+                if _was_erased(register, since=before):
+                    self._recreated.add(name)
                 if content:
                     snapshot = self._folder.put(content, "snapshot")
                     self._saved[name] = Saved(register.position, snapshot)
@@ -416,7 +442,6 @@ class Run:
             self._warn([f"{problem} {file}" for file in lost_files])
             self.incomplete[name] = dict.fromkeys(lost_files)
 
-        self.unfinished.discard(name)
         if command:
             self.unfinished.add(name)
             self._reporter.warning(

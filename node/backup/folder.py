@@ -157,8 +157,9 @@ class Backup:
     """Maps each unreadable repository to its error.
     Any earlier snapshot of the repository stays in ``repositories``."""
     unsure: tuple[RepoId, ...]
-    """Repositories whose access records and refs may have been saved at different times.
-    Their records are never restored."""
+    """Repositories whose saved record may belong to another repository of the same ID. A restore
+    takes only the settings that grant no access. Up to 0.7.0, any record that kept changing during
+    the run was listed."""
     names: Mapping[RepoId, str] = field(default_factory=dict)
     """The repository names by id.
     Empty if the cluster had no list of repositories; each id is then also the name."""
@@ -187,6 +188,11 @@ class Backup:
             summary += " and the accounts"
         return summary
 
+    @property
+    def unconfirmed(self) -> list[RepoId]:
+        """The names of the repositories that are unsure although they were not missed."""
+        return sorted(self.key_of(key) for key in self.unsure if key not in self.missed)
+
     def key_of(self, repository: RepoId) -> RepoId:
         """Returns the repository's name in lower case."""
         return RepoId(self.names.get(repository, repository).lower())
@@ -201,8 +207,13 @@ class Summary:
     repositories: int
     contents: str
     missed: Mapping[RepoId, str]
+    unconfirmed_rights: list[RepoId]
     cluster_id: str
     with_keys: bool
+
+    @property
+    def is_complete(self) -> bool:
+        return not (self.missed or self.unconfirmed_rights)
 
 
 class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
@@ -330,12 +341,17 @@ class Folder:
 
     def _summary(self, number: int, manifest: Backup) -> Summary:
         count, contents = manifest.counted or _counted(self.with_tables(manifest))
+        named = manifest
+        if manifest.unconfirmed:
+            with suppress(Damaged):  # the IDs will do
+                named = self.with_tables(manifest)
         return Summary(
             number=number,
             at=manifest.at,
             repositories=count,
             contents=contents,
             missed=manifest.missed,
+            unconfirmed_rights=named.unconfirmed,
             cluster_id=manifest.cluster_id,
             with_keys=manifest.with_keys,
         )

@@ -9,7 +9,7 @@ from node.backup.losses import LOST
 from node.backup.prune import Pruned
 from node.backup.retention import Protected
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted
+from node.client.wording import counted, some
 from node.protocol.model.ids import Digest, RepoId
 
 WhyLacking = Literal["unavailable", "never uploaded"]
@@ -49,7 +49,18 @@ class BackupOutcome:
     @property
     def is_complete(self) -> bool:
         """Whether the backup has all that the cluster has."""
-        return not (self.backup.missed or self.incomplete or self.unsearched)
+        return not (self.backup.unsure or self.incomplete or self.unsearched)
+
+    @property
+    def warnings(self) -> list[str]:
+        """Says what the backup lacks because the cluster does not have it either."""
+        found = []
+        if self.unfinished:
+            found.append(f"the import or restore of {some(self.unfinished)} had not finished")
+        names = {each.repository for each in self.lacking_files if each.reason == "never uploaded"}
+        if names:
+            found.append(f"it lacks large files of {some(sorted(names))} that were never uploaded")
+        return found
 
     def check(self) -> None:
         """Raises ``CommandError`` if the backup lacks anything, or the cluster has lost changes."""
@@ -64,12 +75,20 @@ class BackupOutcome:
                 )
         if self.backup.missed:
             missed = counted(len(self.backup.missed), "repository", "repositories")
-            raise CommandError(f"{name} missed {missed}: run the backup again with another --node")
+            names = some(sorted(map(self.backup.key_of, self.backup.missed)))
+            raise CommandError(
+                f"{name} missed {missed} ({names}): run the backup again with another --node"
+            )
+        if self.backup.unconfirmed:
+            raise CommandError(
+                f"{name} could not confirm the rights of {some(self.backup.unconfirmed)}, "
+                "which somebody erased and created again meanwhile: run the backup again"
+            )
         if self.incomplete:
-            problem = f"{name} lacks large files of {', '.join(self.incomplete)}"
+            problem = f"{name} lacks large files of {some(self.incomplete)}"
             raise CommandError(f"{problem}: see 'Lost files' in docs/reference/large-files.md")
         if self.unsearched:
-            problem = f"git cannot read {', '.join(self.unsearched)} in {name}"
+            problem = f"git cannot read {some(self.unsearched)} in {name}"
             raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")
         if self.prune_error:
             raise CommandError(

@@ -11,7 +11,7 @@ from node.backup.identity import Relation
 from node.backup.owners import Owners
 from node.client.errors import CommandError
 from node.client.restoration import takeover_advice
-from node.client.wording import counted, listed
+from node.client.wording import counted, listed, some
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,6 +76,8 @@ class Report:
     """The number of large files that are missing or damaged in the folder."""
     incomplete: list[str] = field(default_factory=list)
     """The restored repositories that were incomplete at the backup."""
+    unconfirmed_rights: set[str] = field(default_factory=set)
+    """The repositories whose saved rights were due, but may be those of another repository."""
     restoration: RestorationState | None = None
 
     def as_json(self) -> dict[str, Any]:
@@ -87,6 +89,7 @@ class Report:
             "compared": self.compared,
             "commands": list(dict.fromkeys(self.commands)),
             "rights": self.rights,
+            "unconfirmed_rights": sorted(self.unconfirmed_rights),
             "left_out": list(dict.fromkeys(self.left_out)),
             "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
         }
@@ -136,6 +139,13 @@ class Report:
             )
             raise CommandError(
                 f"{failed} not restored; {advice}, then run the same command to continue"
+            )
+        if self.unconfirmed_rights:
+            raise CommandError(
+                f"the rights of {some(sorted(self.unconfirmed_rights))} are not restored, because "
+                "the backup could not confirm them. They are correct unless a repository was "
+                "erased and created again under its name. If none was, run the command above, "
+                "which overwrites all accounts, tokens and rights with the saved ones"
             )
         if self.lacking:
             raise CommandError(

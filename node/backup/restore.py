@@ -229,10 +229,18 @@ class Run:
                 Exit.USAGE,
             )
         self.report.rights = rights.write_back()
+        self._report_withheld(order.number, rights)
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found:
             self._notes.wrote_accounts(order.number, found[0].position)
         self.report.left_out += rights.left_out(set(), accounts=True)
+
+    def _report_withheld(self, number: int, rights: Rights) -> None:
+        names = rights.withheld()
+        if names:
+            self.report.unconfirmed_rights.update(names)
+            order = Order(number, trust_names=True, accounts=True)
+            self.report.commands.append(order.command(self._folder))
 
     def _open(self, order: Order) -> tuple[Backup, Rights]:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
@@ -293,7 +301,10 @@ class Run:
         if order.only:
             report.rights = report.rights or "accounts and grants are not restored with --only"
         else:
-            report.rights = rights.restore(rebuild.own.keys(), rebuild.other())
+            other = rebuild.other()
+            report.rights = rights.restore(rebuild.own.keys(), other)
+            if rights.is_new and not other:
+                self._report_withheld(order.number, rights)
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:

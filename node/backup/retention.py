@@ -92,11 +92,11 @@ def _as_received(folder: Folder, backups: Sequence[Summary]) -> list[Summary]:
 
 
 def _one_per_period(backups: Sequence[Summary], period: str, count: int) -> list[int]:
-    """Chooses each period's newest backup, but prefers one that has missed nothing."""
+    """Chooses each period's newest backup, but prefers a complete one."""
     chosen: dict[str, Summary] = {}
     for backup in reversed(backups):
         key = backup.at[: len(period)]
-        if key not in chosen or (chosen[key].missed and not backup.missed):
+        if key not in chosen or (backup.is_complete and not chosen[key].is_complete):
             chosen[key] = backup
     return [each.number for each in chosen.values()][:count]
 

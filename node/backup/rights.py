@@ -11,7 +11,9 @@ another person.
 After a rollback, the cluster that was backed up counts as any other, because it may have given a
 name to someone else since. ``write_back`` replaces its records on request.
 
-Branch protection is restored on all three (``protection.py``).
+Branch protection is restored on all three (``protection.py``). That includes a repository of which
+the backup is unsure. The rest of its record gives access, and needs ``write_back`` with trusted
+names.
 """
 
 import json
@@ -95,6 +97,8 @@ class Rights:
         )
         self._saved = renames.in_present_names(self.owners.records(self._saved), self._present)
         self._unsure = set(map(self.name_of, backup.unsure))
+        if writes_back and trust_names:
+            self._unsure.clear()
         self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
         if moved is not None:
             self._move(*moved)
@@ -111,11 +115,8 @@ class Rights:
             for name, record in self._present.items()
             if record.get("kind") in ("user", "group")
         ]
-        certain = {
-            name: record for name, record in self._wanted.items() if name not in self._unsure
-        }
         trusted = living if self._same or trust_names else ()
-        self.protections = Protections(source, certain, self._present, trusted)
+        self.protections = Protections(source, self._wanted, self._present, trusted)
 
         self._begun = {
             name
@@ -252,13 +253,20 @@ class Rights:
         written_at = Notes(self._folder).accounts_written_at(number)
         if written_at and self._source.has_committed(ACCESS_REPOSITORY.key, written_at):
             return "ahead"
-        if not self._lost(records(self._source.url)):
+        if not (self._lost(records(self._source.url)) or self.withheld()):
             return "ahead"
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found is None:
             return "behind"
         relation = self._identity.relation(self._backup, ACCESS_REPOSITORY.key, found[0])
         return "behind" if relation == "behind" else "diverged"
+
+    def withheld(self) -> list[RepoId]:
+        """Returns the unsure repositories that the cluster has, but without their saved records."""
+        names = sorted(name for name in self._unsure if name in self._ids)
+        present = records(self._source.url) if names and self._saved else {}
+        differing = (name for name in names if self._wanted.get(name, {}) != present.get(name, {}))
+        return list(filter(self._has_saved_repository, differing))
 
     def write_back(self) -> str:
         """Replaces the cluster's accounts, groups, hooks and repository settings with the saved
@@ -369,9 +377,11 @@ class Rights:
         return record | {"keys": record.get("keys", {}) | own} if own else record
 
     def _is_same_repository(self, name: str) -> bool:
+        """Whether the saved record of this name belongs to the repository that has it here."""
+        return name in self._ids and name not in self._unsure and self._has_saved_repository(name)
+
+    def _has_saved_repository(self, name: str) -> bool:
         """Whether the repository that has this name here is the one that had it in the backup."""
-        if name not in self._ids or name in self._unsure:
-            return False
         found = self._source.named(RepoId(name))
         if not found:
             return False

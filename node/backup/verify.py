@@ -13,7 +13,7 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY
 from node.backup.destination import Destination
 from node.backup.files import first_generation
-from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline
+from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline, Summary
 from node.backup.keys import keys_of
 from node.backup.objects import lists_in
 from node.backup.opening import reading
@@ -23,7 +23,7 @@ from node.backup.rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.client.wording import megabytes
+from node.client.wording import megabytes, some
 from node.protocol.model.ids import NodeId, RepoId
 
 
@@ -43,6 +43,9 @@ class ListedBackup:
     repositories: int
     contents: str
     missed: Mapping[RepoId, str]
+    unconfirmed_rights: list[RepoId]
+    unfinished: list[RepoId]
+    """The repositories that were half restored or half imported."""
     keys: Mapping[NodeId, Sequence[str]]
 
 
@@ -54,6 +57,22 @@ class Verified:
     files: int
     size_bytes: int
     damages: Mapping[str, Damage]
+
+    @property
+    def incompleteness(self) -> str:
+        """Says what the last backup lacks, if anything. A restore uses that one by default."""
+        gaps = gaps_of(self.backups[-1]) if self.backups else ""
+        return gaps and f"backup {self.backups[-1].number} is not complete, because {gaps}"
+
+
+def gaps_of(backup: ListedBackup | Summary) -> str:
+    """Says what a run has omitted. Returns an empty string for a complete backup."""
+    gaps = []
+    if backup.missed:
+        gaps.append(f"it missed {some(list(backup.missed))}")
+    if backup.unconfirmed_rights:
+        gaps.append(f"it could not confirm the rights of {some(backup.unconfirmed_rights)}")
+    return ", and ".join(gaps)
 
 
 def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
@@ -93,6 +112,8 @@ class _Verification:
         self._progress = progress
         self._needs: DiskMap[str, list[str]] = DiskMap(list[str])
         """Caches the list of damaged files for each (repository, snapshot) pair."""
+        self._unfinished: set[str] = set()
+        """The snapshots of half-written repositories."""
 
     def all_files(self) -> None:
         """Checks all files.
@@ -115,12 +136,15 @@ class _Verification:
         except Damaged as error:
             self._affects(self._note(error), number, "all repositories")
             return None
+        unfinished = []
         for name, saved in backup.repositories.items():
             self._progress.report(f"backup {number}: {name}")
             if (pair := f"{name} {saved.snapshot}") not in self._needs:
                 self._needs[pair] = self._damaged_of(backup, name)
             for file in self._needs[pair]:
                 self._affects(file, number, backup.key_of(name))
+            if saved.snapshot in self._unfinished:
+                unfinished.append(backup.key_of(name))
         try:
             if backup.keys_file:
                 keys_of(self._folder, backup)
@@ -132,6 +156,8 @@ class _Verification:
             repositories=len(backup.repositories),
             contents=backup.contents,
             missed=backup.missed,
+            unconfirmed_rights=backup.unconfirmed,
+            unfinished=unfinished,
             keys=backup.signers.keys,
         )
 
@@ -171,7 +197,10 @@ class _Verification:
             register = saved_value(self._folder, name, backup.repositories[name], backup.signers)
         except Damaged as error:
             return [self._note(error)]
-        needed = map(self._folder.stored.stored_name, Outline.of(register).files)
+        outline = Outline.of(register)
+        if outline.unfinished:
+            self._unfinished.add(backup.repositories[name].snapshot)
+        needed = map(self._folder.stored.stored_name, outline.files)
         return [self._note(Missing(file)) for file in needed if file not in self._good]
 
     def _note(self, error: Damaged) -> str:

@@ -90,6 +90,7 @@ def _as_json(outcome: BackupOutcome) -> dict[str, Any]:
         "large_files_copied": outcome.large_files_copied,
         "bytes_copied": outcome.bytes_copied,
         "missed": outcome.backup.missed,
+        "unconfirmed_rights": outcome.backup.unconfirmed,
         "removed": outcome.pruned.removed,
         "prune_error": outcome.prune_error,
         "protected": [each.as_json() for each in outcome.pruned.protected],

@@ -2,16 +2,16 @@
 
 from dataclasses import asdict
 
-from node.backup import Damage, ListedBackup, Summary, verify_backups
+from node.backup import Damage, ListedBackup, Summary, gaps_of, verify_backups
 from node.client.errors import CommandError
-from node.client.wording import megabytes
+from node.client.wording import megabytes, some
 from node.command.backup.destination import BackupFolder
 from node.command.output import Output
 
 
 def verify(path: BackupFolder, output: Output) -> None:
     """Check every byte and signature of all backups, and the saved keys. Needs no cluster. Exits
-    with 1 if anything is damaged."""
+    with 1 if anything is damaged, or if the last backup is not complete."""
     check = verify_backups(path, output)
     backups = [asdict(each) for each in check.backups]
     damaged = [
@@ -31,7 +31,7 @@ def verify(path: BackupFolder, output: Output) -> None:
         "damaged": damaged,
     }
     lines = [
-        *map(backup_line, check.backups),
+        *map(_verified_line, check.backups),
         *(_damage_line(file, damage) for file, damage in sorted(check.damages.items())),
     ]
     whole = f"no damage found: {check.files} files, {megabytes(check.size_bytes)}"
@@ -39,11 +39,21 @@ def verify(path: BackupFolder, output: Output) -> None:
     if damaged:
         advice = "remove them; the next backup then copies them again if the cluster still has them"
         raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
+    if check.incompleteness:
+        raise CommandError(f"{check.incompleteness}: make another backup if the cluster still runs")
 
 
 def backup_line(shown: ListedBackup | Summary) -> str:
-    missed = f"; it missed {', '.join(shown.missed)}" if shown.missed else ""
-    return f"backup {shown.number} of {shown.at}: {shown.contents}{missed}"
+    line = f"backup {shown.number} of {shown.at}: {shown.contents}"
+    gaps = gaps_of(shown)
+    return f"{line}; {gaps}" if gaps else line
+
+
+def _verified_line(shown: ListedBackup) -> str:
+    line = backup_line(shown)
+    if shown.unfinished:
+        line += f"; the import or restore of {some(shown.unfinished)} had not finished"
+    return line
 
 
 def _damage_line(file: str, damage: Damage) -> str:

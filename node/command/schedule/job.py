@@ -48,7 +48,7 @@ def _back_up(job: BackupJob, destination: Destination, home: Home) -> BackupResu
         replace(outcome, prune_error=None).check()
     except CommandError as error:
         return BackupResult(outcome.number, error=str(error))
-    warnings = []
+    warnings = outcome.warnings
     if outcome.prune_error:
         warnings.append(f"no old backup was removed (see --keep-all): {outcome.prune_error}")
     if destination.path and (warning := disk_warning(home, destination.path)):
@@ -76,7 +76,8 @@ def _from_healthy_node(job: BackupJob, destination: Destination, home: Home) -> 
 def _verify(destination: Destination) -> BackupResult:
     check = verify_backups(destination, Silent())
     if not check.damages:
-        return BackupResult()
+        # A failure would make the nodes read everything again, but only a new backup helps.
+        return BackupResult(warning=check.incompleteness)
     return BackupResult(
         error=(
             f"{counted(len(check.damages), 'file is', 'files are')} damaged, such as "

@@ -175,9 +175,10 @@ def test_a_wrong_time_takes_up_only_one_place(tmp_path):
     assert kept_of(tmp_path, times, keep_daily=3) == [3, 4, 5]
 
 
-def test_a_backup_that_missed_a_repository_does_not_stand_for_its_day(tmp_path):
-    missed = {"at": "2027-01-01T03:00:00Z", "missed": {NAME: "unreadable"}}
-    assert kept_of(tmp_path, ["2027-01-01T02", missed, "2027-01-02T02"], keep_daily=2) == [1, 3]
+@pytest.mark.parametrize("gap", [{"missed": {NAME: "unreadable"}}, {"unsure": (NAME,)}])
+def test_an_incomplete_backup_does_not_stand_for_its_day(tmp_path, gap):
+    partial = {"at": "2027-01-01T03:00:00Z", **gap}
+    assert kept_of(tmp_path, ["2027-01-01T02", partial, "2027-01-02T02"], keep_daily=2) == [1, 3]
 
 
 @pytest.mark.parametrize("periods", [Periods(), Periods(keep_daily=0)])
