@@ -6,6 +6,7 @@ from node.access import hook_listing, log, protect
 from node.access.departure.survey import Survey
 from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
+from node.backup import backup
 from node.backup.owners import Owners
 from node.backup.rights import Rights
 from node.catalog import repository_edits, wiki_edits
@@ -233,6 +234,18 @@ _FIXES = (
         "restore_after_a_rename",
         "A repository is restored under its owner's present name.",
         replaced(Owners, "owner", lambda _, name: name),
+    ),
+    _fix(
+        "busy-backup",
+        "restore_a_busy_cluster",
+        "A backup has the rights of a repository that keeps changing.",
+        replaced(backup, "_was_erased", lambda *_, **__: True),
+    ),
+    _fix(
+        "unconfirmed-protection",
+        "restore_unconfirmed_rights",
+        "A repository keeps its rules even if the backup is unsure of its rights.",
+        rewritten(Rights, "__init__", ("source, self._wanted,", "source, {},")),
     ),
     _fix(
         "rename-during-restore",

@@ -2,7 +2,11 @@
 and after a rollback."""
 
 from copy import deepcopy
+from dataclasses import replace
+from unittest.mock import patch
 
+from node.backup import Run, writing
+from tests.stateful.cluster import NODES
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
 from tests.stateful.rights.model import OPERATOR
@@ -15,6 +19,7 @@ from tests.stateful.rights.rules import (
     situation,
 )
 from tests.stateful.rights.rules.at_once import any_edit
+from tests.stateful.rules.backups import printed_commands
 from tests.stateful.scenario import NoEffect, require
 
 RENAMED = situation("a repository is restored after its owner's rename", "restore_after_a_rename")
@@ -94,6 +99,66 @@ def restore_a_new_cluster(s):
     back_up(s)
     s.cluster.found_again()
     s.cluster.must("restore", _folder(s))
+    _require_all_restored(s)
+
+
+@rule(1)
+def restore_a_busy_cluster(s):
+    """A repository gets a token and a new name whenever the backup is about to read the rights."""
+    repository = s.writable_repository()
+    owner = s.model.name_of(s.model[repository].owner)
+    save = Run._save_rights
+
+    def disturbed(run):
+        name = s.model.name_of(repository)
+        number = next(s.numbers)
+        for edit in (
+            commands.create_token(name, f"token-{number}", "write"),
+            commands.rename_repository(name, f"{owner}/busy-{number}"),
+        ):
+            perform(s, edit._replace(by=OPERATOR))
+        return save(run)
+
+    with patch.object(Run, "_save_rights", disturbed):
+        s.cluster.must("backup", _folder(s))
+    s.cluster.must("backup", "verify", _folder(s))
+    s.cluster.found_again()
+    s.cluster.must("restore", _folder(s))
+    _require_all_restored(s)
+
+
+@rule(1)
+def restore_unconfirmed_rights(s):
+    """0.7.0 was unsure of every busy repository. The rules return at once, and the rest with the
+    printed command."""
+    name = s.model.name_of(s.writable_repository())
+    perform(
+        s, commands.create_token(name, f"token-{next(s.numbers)}", "read")._replace(by=OPERATOR)
+    )
+    perform(s, protection.protect(s))
+    back_up(s)
+    with writing(_folder(s)) as folder:
+        last = folder.backup(folder.numbers()[-1])
+        folder.add(replace(last, unsure=tuple(last.names)))
+    require(s.cluster.run("backup", "verify", _folder(s)).code, "verify reports no omission")
+
+    saved = _protected_refs(s)
+    s.cluster.found_again()
+    result = s.cluster.run("restore", _folder(s))
+    require(result.code, "the restore has left out rights, but reports success")
+    require(_protected_refs(s) == saved, "a repository has returned without its rules")
+    words = next(each for each in printed_commands(result.out) if "--accounts" in each)
+    result = s.cluster.command(s.pick(NODES), s.cluster.token, *words)
+    require(not result.code, f"the printed command has failed: {result.err}")
+    _require_all_restored(s)
+
+
+def _protected_refs(s):
+    records = s.read("/access")["records"]
+    return {(name, refs) for name, each in records.items() for refs in each.get("protect", ())}
+
+
+def _require_all_restored(s):
     model = s.model
     for number in model.having("trash"):
         model[number].state = "erased"
