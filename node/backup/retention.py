@@ -32,6 +32,7 @@ from node.protocol.model.ids import RepoId
 
 Why = Reason | Literal["incomplete", "interrupted", "newer format", "lists only copies"]
 
+_UNTIL_NEXT_BACKUP = ("incomplete", "lists only copies")
 _SENTENCES: dict[Why, str] = {
     "behind": "it has changes to {} that the cluster lacks",
     "diverged": "it has changes to {} that the cluster lacks",
@@ -66,19 +67,34 @@ class Keep:
         }
         return " ".join(f"{option} {count}" for option, count in counts.items() if count)
 
-    def among(self, folder: Folder, numbers: Sequence[int]) -> set[int]:
+    def among(self, folder: Folder, numbers: Sequence[int], next_at: str = "") -> set[int]:
         kept = set(numbers[-max(1, self.last) :])
         if self.hourly or self.daily or self.monthly:
             dated = [each for each in folder.summaries() if each.number in numbers]
-            kept.update(self._by_period(dated))
+            kept.update(self._by_period(dated, next_at))
             if folder.store.is_shared:
-                kept.update(self._by_period(_as_received(folder, dated)))
+                kept.update(self._by_period(_as_received(folder, dated), next_at))
         return kept
 
-    def _by_period(self, backups: Sequence[Summary]) -> Iterator[int]:
-        yield from _one_per_period(backups, "YYYY-MM-DDTHH", self.hourly)
-        yield from _one_per_period(backups, "YYYY-MM-DD", self.daily)
-        yield from _one_per_period(backups, "YYYY-MM", self.monthly)
+    def displaced(self, folder: Folder, at: datetime) -> list[int]:
+        """Returns the backups that go once a complete one is added at this time, in UTC.
+        Raises ``Damaged``."""
+        numbers = folder.numbers()
+        kept = self.among(folder, [*numbers, numbers[-1] + 1], at.isoformat())
+        reasons = protected(folder, numbers, kept)
+        kept.update(each.number for each in reasons if each.reason not in _UNTIL_NEXT_BACKUP)
+        return [number for number in numbers if number not in kept]
+
+    def _by_period(self, backups: Sequence[Summary], next_at: str) -> Iterator[int]:
+        """A backup that is yet to be made at ``next_at`` takes the place of its period."""
+        counts = {"YYYY-MM-DDTHH": self.hourly, "YYYY-MM-DD": self.daily, "YYYY-MM": self.monthly}
+        for period, count in counts.items():
+            if not next_at:
+                yield from _one_per_period(backups, period, count)
+            elif count:
+                taken = next_at[: len(period)]
+                others = [each for each in backups if not each.at.startswith(taken)]
+                yield from _one_per_period(others, period, count - 1)
 
 
 def _as_received(folder: Folder, backups: Sequence[Summary]) -> list[Summary]:

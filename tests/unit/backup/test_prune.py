@@ -4,12 +4,15 @@ import errno
 import os
 import shutil
 from dataclasses import replace
+from datetime import datetime
 
 import msgspec
 import pytest
 
 from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of
 from node.backup.opening import reading, writing
+from node.backup.prune import prune_backups
+from node.backup.retention import Keep
 from node.client.errors import CommandError, Exit
 from node.command.backup.prune import Periods, prune
 from node.command.backup.verify import verify
@@ -62,6 +65,20 @@ def test_a_dry_run_changes_nothing_and_predicts_what_is_freed(tmp_path):
     assert planned["files_removed"] == 4
     assert planned["last_copies"] == [NAME]
     assert planned["bytes_freed"] == sum(before.values()) - sum(sizes(tmp_path).values())
+
+
+@pytest.mark.parametrize("at", ["2030-02-02T10:30:00Z", "2030-03-01T00:00:00Z"])
+@pytest.mark.parametrize("keep", [Keep(1), Keep(3), Keep(monthly=36), Keep(hourly=1, daily=3)])
+def test_the_backups_that_the_next_one_displaces_are_predicted(tmp_path, keep, at):
+    days = ("01-11", "01-12", "01-13", "02-01", "02-02")
+    fill(tmp_path, *({"at": f"2030-{day}T10:00:00Z"} for day in days))
+    fill(tmp_path, {"at": "2030-02-02T10:10:00Z", **only_copy(1)})
+    with reading(tmp_path) as folder:
+        predicted = keep.displaced(folder, datetime.fromisoformat(at))
+    fill(tmp_path, {"at": at, **only_copy(1)})
+    pruned, _ = prune_backups(tmp_path, keep)
+    assert predicted
+    assert pruned.removed == predicted
 
 
 def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path, monkeypatch):
