@@ -19,6 +19,7 @@ from node.command.credential_store import CredentialStore
 from node.command.local.home import Home, NoCluster
 from node.command.machine_node import MachineNode, as_owner_of
 from node.command.remote.cluster import RemoteHome
+from node.command.scripts import run_by_script
 from node.common.text.printable import printable_lines
 
 Json = Annotated[
@@ -243,15 +244,20 @@ def always_ask(action: str) -> From:
 
 
 def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
-    def confirm(question: str) -> None:
-        streams = (sys.stdin, sys.stdout, sys.stderr)
-        interactive = all(stream and stream.isatty() for stream in streams)
-        if not interactive or yes or _run_by_script():
-            return
-        if not _prompt(question, "continue"):
-            raise CommandError("canceled; nothing was changed")
+    streams = (sys.stdin, sys.stdout, sys.stderr)
+    interactive = all(stream and stream.isatty() for stream in streams)
+    if not interactive or yes or run_by_script():
+        return never_ask
+    return _ask
 
-    return confirm
+
+def never_ask(question: str) -> None:
+    """The ``Confirm`` of a script, and of ``--yes``."""
+
+
+def _ask(question: str) -> None:
+    if not _prompt(question, "continue"):
+        raise CommandError("canceled; nothing was changed")
 
 
 Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
@@ -268,23 +274,3 @@ def _prompt(question: str, action: str) -> bool:
         raise CommandError(
             f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE
         ) from error
-
-
-def _run_by_script() -> bool:
-    """Whether ``make`` or a shell script started this command. The command then has a terminal, but
-    should not prompt.
-
-    An interactive shell puts each command into a process group of its own; a script does not.
-    """
-    parent = os.getppid()
-    try:
-        command_line = Path(f"/proc/{parent}/cmdline").read_text(errors="replace")
-        if os.getpgid(parent) != os.getpgrp():
-            return False
-    except OSError:
-        return False
-
-    program, *arguments = command_line.rstrip("\0").split("\0")
-    is_shell = Path(program).name in ("sh", "bash", "dash", "ksh", "zsh")
-    runs_a_file = "-c" not in arguments and any(not each.startswith("-") for each in arguments)
-    return "MAKELEVEL" in os.environ or (is_shell and runs_a_file)

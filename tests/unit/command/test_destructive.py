@@ -25,7 +25,7 @@ def home(tmp_path, monkeypatch):
 
 
 def type_on_terminal(monkeypatch, answer):
-    monkeypatch.setattr("node.command.options._run_by_script", lambda: False)
+    monkeypatch.setattr("node.command.options.run_by_script", lambda: False)
     monkeypatch.setattr(sys, "stdin", type("Keyboard", (io.StringIO,), {})(answer))
     for stream in (sys.stdin, sys.stdout, sys.stderr):
         monkeypatch.setattr(stream, "isatty", lambda: True)
@@ -68,6 +68,22 @@ def test_a_script_on_a_real_terminal_is_not_prompted(home, monkeypatch, in_scrip
         code = subprocess.call(command, stdin=tty, stdout=tty, stderr=tty, timeout=120)
     assert code == (Exit.OK if in_script else Exit.FAILED)
     assert (home.folder / "node-1/data/ada/web.git").exists() != in_script
+
+
+@pytest.mark.parametrize("launcher", ["python", "timeout"])
+def test_a_python_script_and_a_wrapped_command_count_as_scripts(tmp_path, monkeypatch, launcher):
+    monkeypatch.delenv("MAKELEVEL", raising=False)
+    probe = [sys.executable, "-c", "from node.command.scripts import *; assert run_by_script()"]
+    script = tmp_path / "script"
+    if launcher == "python":
+        script.write_text(f"import subprocess; subprocess.check_call({probe})")
+        command = [sys.executable, script]
+    else:
+        script.write_text(f"timeout 100 {shlex.join(probe)}\nexit $?\n")
+        command = ["setsid", "--wait", "--ctty", "sh", script]
+    keyboard, terminal = os.openpty()
+    with open(keyboard), open(terminal) as tty:
+        assert subprocess.call(command, stdin=tty, timeout=120) == 0
 
 
 @pytest.mark.parametrize(
