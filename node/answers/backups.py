@@ -1,6 +1,6 @@
 """The state of scheduled backups."""
 
-from typing import Annotated, Literal, TypedDict
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from node.answers.common import EXAMPLES, TIME, Time, example
 
@@ -60,3 +60,4 @@ class ScheduledBackup(TypedDict):
 
 class ScheduledBackups(TypedDict):
     schedules: list[ScheduledBackup]
+    plans: NotRequired[Annotated[list[dict[str, Any]], "As they are stored. Since 0.8.0."]]

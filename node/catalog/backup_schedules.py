@@ -11,6 +11,7 @@ clock, and counts as long ago, so it can neither postpone a run nor make a backu
 from collections.abc import Mapping
 from datetime import datetime, timedelta
 from functools import lru_cache
+from hashlib import sha256
 from math import inf
 from typing import Annotated, Literal
 from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
@@ -216,6 +217,11 @@ def age_ms(at_ms: int, now_ms: int) -> float:
 
 
 # ------------------------------------------------------------ changes
+
+
+def basis_of_plan(plan: Plan | None) -> str:
+    """Returns a digest by which a client makes its change depend on the plan that it has read."""
+    return sha256(msgspec.json.encode(plan, order="deterministic")).hexdigest()[:32]
 
 
 def planned(

@@ -1,36 +1,73 @@
 """Reads and changes a cluster's backup schedules.
 Functions raise ``CommandError`` and ``NodeSilent``."""
 
+from typing import NamedTuple
 from urllib.parse import quote
 
 import msgspec
 
 from node.answers.backups import ScheduledBackup, ScheduledBackups
-from node.catalog.backup_schedules import Plan
+from node.catalog.backup_schedules import Plan, basis_of_plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeAnswer, get, request
+from node.client.writes import Outdated
 
 PATH = "/-/backup-schedules"
 
 
+class PresentSchedule(NamedTuple):
+    """A node of 0.7.0 gives only the report, and accepts no basis."""
+
+    report: ScheduledBackup | None
+    plan: Plan | None = None
+    basis: str = ""
+
+
 def schedules_at(url: str) -> list[ScheduledBackup]:
-    """A node of 0.6.0 or older has none."""
+    return _read(url)["schedules"]
+
+
+def present_schedule(url: str, node: str) -> PresentSchedule:
+    """Reads the schedule of that node's folder, or of the bucket if ``node`` is empty."""
+    found = _read(url)
+    report = next((each for each in found["schedules"] if each["node_id"] == node), None)
+    if "plans" not in found:
+        return PresentSchedule(report)
+    plans = msgspec.convert(found["plans"], list[Plan])
+    plan = next((each for each in plans if each.node == node), None)
+    return PresentSchedule(report, plan, basis_of_plan(plan))
+
+
+def _read(url: str) -> ScheduledBackups:
+    """A node of 0.6.0 or older has no schedules."""
     answer = get(url, PATH)
     if answer.status == 404:
-        return []
-    return answer.require("cannot read the backup schedules", ScheduledBackups)["schedules"]
+        return ScheduledBackups(schedules=[])
+    return answer.require("cannot read the backup schedules", ScheduledBackups)
 
 
 def set_schedule(
-    url: str, plan: Plan, secrets: str, *, restored: bool = False, is_empty: bool = False
+    url: str,
+    plan: Plan,
+    secrets: str,
+    *,
+    restored: bool = False,
+    is_empty: bool = False,
+    basis: str = "",
 ) -> ScheduledBackup:
+    """Raises ``Outdated`` if the ``basis`` no longer holds."""
     body = {
         "plan": msgspec.to_builtins(plan),
         "secrets": secrets,
         "restored": restored,
         "is_empty": is_empty,
     }
-    return _of_node(request(url, "PUT", PATH, body=body), plan.node, "cannot set the schedule")
+    if basis:
+        body["basis"] = basis
+    answer = request(url, "PUT", PATH, body=body)
+    if answer.status == 412:
+        raise Outdated(f"cannot set the schedule: {answer.reason}")
+    return _of_node(answer, plan.node, "cannot set the schedule")
 
 
 def request_run(url: str, node: str) -> ScheduledBackup:

@@ -1,4 +1,4 @@
-"""How a command states what it deletes.
+"""How a command states what it deletes or replaces.
 ``--dry-run`` prints the same statement as a real run, and stops there."""
 
 from collections.abc import Iterable, Mapping
@@ -6,11 +6,40 @@ from typing import Annotated
 
 import typer
 
+from node.access.removals import Removal
+from node.answers.access import AccessChanged
 from node.client.errors import CommandError, Exit
 from node.client.rest import Body, NodeAnswer
+from node.command.options import Confirm
 from node.command.output import Output
+from node.common.text.printable import printable
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would be deleted.")]
+
+REMOVALS_SHOWN_MAX = 100
+
+
+def review(removals: Iterable[Removal], output: Output, confirm: Confirm, hint: str = "") -> None:
+    """Shows what an edit is about to remove, and asks if that weakens a rule or deletes data.
+    ``hint`` says how to keep it."""
+    found = sorted(removals, key=lambda each: not each.needs_consent)
+    if not found:
+        return
+    lines = [f"  {printable(each.text)}" for each in found[:REMOVALS_SHOWN_MAX]]
+    if len(found) > len(lines):
+        lines.append(f"  and {len(found) - len(lines):,} more")
+    output.progress("\n".join(("This will:", *lines)))
+    if hint:
+        output.warning(hint)
+    if any(each.needs_consent for each in found):
+        confirm("Continue?")
+
+
+def show_replaced(answer: AccessChanged, output: Output) -> None:
+    """Shows the former values after an edit that needs no ``review``."""
+    for change in answer.get("changes", ()):
+        if change["before"] is not None:
+            output.progress(printable(change["text"]))
 
 
 def show_dry_run(result: Mapping[str, object], statement: Iterable[str], output: Output) -> None:

@@ -14,6 +14,7 @@ from api.problems import problem
 from api.rest.answers import answer
 from api.rest.bodies import read_json
 from api.rest.parameters import only
+from node.access.basis import BasisChanged
 from node.access.records import RecordRefused
 from node.answers.backups import ScheduledBackups
 from node.catalog.backup_schedules import BUCKET_KEY, Plan, folder_key
@@ -33,6 +34,8 @@ class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
     """Whether the schedule comes from a backup. Its secrets are then encrypted already."""
     is_empty: bool = False
     """Whether the destination holds no backup, so that earlier results no longer apply."""
+    basis: str = ""
+    """If it is not the ``basis_of_plan`` of the present schedule, the status is 412."""
 
 
 class BackupRoutes:
@@ -61,7 +64,9 @@ class BackupRoutes:
         actor = request.state.who.name
         if new.restored:
             return await self._after(backups.restore(actor, new.plan, new.secrets))
-        return await self._after(backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty))
+        return await self._after(
+            backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty, basis=new.basis)
+        )
 
     async def remove(self, request: Request, node: str = "") -> Response:
         return await self._after(self._service.backups.remove(request.state.who.name, _key(node)))
@@ -74,9 +79,13 @@ class BackupRoutes:
     async def _after(self, work: Awaitable[None]) -> Response:
         try:
             await work
+        except BasisChanged:
+            raise
         except (RecordRefused, KeyRefused) as error:
             raise problem("invalid-request", f"Nothing was changed: {error}.") from error
-        return answer(ScheduledBackups(schedules=self._service.backups.reports()))
+        backups = self._service.backups
+        plans = [msgspec.to_builtins(each.plan) for each in backups.current.values()]
+        return answer(ScheduledBackups(schedules=backups.reports(), plans=plans))
 
 
 def _key(node: str) -> str:

@@ -12,9 +12,10 @@ import typer
 
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
-from node.client.records import change, check_kind, followed, owned_by, owner_name, records
+from node.client.records import applied, change, check_kind, followed, owned_by, owner_name, records
 from node.command.options import NodeUrl
 from node.command.output import Output, table
+from node.command.previews import show_replaced
 
 LIST_COMMAND = "gitquorum group list"
 NAMED_MAX = 20
@@ -126,12 +127,14 @@ def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: O
     group = owner_name(name)
     account = owner_name(account)
     wanted = None if role == "none" else role
-    changed = change(
+    answer = applied(
         url,
         {group: {"members": {account: wanted}}},
         f"{group} is unchanged",
         check_with=LIST_COMMAND,
     )
+    changed = bool(answer.get("changed"))
+    show_replaced(answer, output)
     if wanted is None and not changed:
         output.warning(
             f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}"

@@ -6,11 +6,15 @@ from typing import Annotated
 
 import typer
 
+from node.access.removals import removed_by
 from node.answers.records import ShownJob, ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, record, repository_key
-from node.command.options import NodeUrl, RepoName
+from node.command.options import Confirm, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
+from node.command.previews import review
+
+_ADD_HINT = "to keep the job's other restrictions, use --add"
 
 
 def job(
@@ -37,13 +41,24 @@ def job(
         ),
     ] = None,
     read: Annotated[bool, typer.Option("--read", help="Read-only access.")] = False,
+    add: Annotated[
+        bool,
+        typer.Option(
+            "--add", help="Keep the job's other claims, and keep a read-only job read-only."
+        ),
+    ] = False,
     off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
+    confirm: Confirm = never_ask,
 ) -> None:
-    """Give a CI job access to a repository through its OIDC identity."""
+    """Give a CI job access to a repository through its OIDC identity.
+
+    Without --add, this replaces a job of the same name."""
+    if add and (off or job is None):
+        raise CommandError("--add needs a job, and cannot be used with --off", Exit.USAGE)
     if job is None:
         show(url, name, output)
     elif off:
-        _set(url, name, job, None, output)
+        _set(url, name, job, None, output, confirm)
     else:
         admit(
             url,
@@ -54,6 +69,8 @@ def job(
             subject=subject,
             claims=claim or (),
             may="read" if read else "write",
+            add=add,
+            confirm=confirm,
         )
 
 
@@ -82,8 +99,10 @@ def admit(
     subject: str | None,
     claims: Sequence[str],
     may: str,
+    add: bool = False,
+    confirm: Confirm = never_ask,
 ) -> None:
-    """Lets a CI job access a repository. An existing job with the same name is replaced."""
+    """Lets a CI job access a repository."""
     if issuer is None or subject is None:
         raise CommandError(
             f"missing issuer or subject; usage: gitquorum repo job {name} {job} ISSUER SUBJECT",
@@ -94,18 +113,31 @@ def admit(
         raise CommandError(
             "--claim needs a name and a value: --claim repository_id=456", Exit.USAGE
         )
-    _set(url, name, job, {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}, output)
+    entry = {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}
+    _set(url, name, job, entry, output, confirm, add=add)
 
 
-def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) -> None:
+def _set(
+    url: str,
+    name: str,
+    job: str,
+    wanted: Patch | None,
+    output: Output,
+    confirm: Confirm,
+    *,
+    add: bool = False,
+) -> None:
     def patch_of(found: ShownRecord) -> Patch:
         present = found.get("jobs", {}).get(job)
-        # Null deletes the old claims.
-        old = dict.fromkeys(present.get("claims", {}) if present else ())
-        return {"jobs": {job: wanted and wanted | {"claims": old | wanted["claims"]}}}
+        adding = {"jobs": {job: _entry(present, wanted, add=True)}}
+        patch = {"jobs": {job: _entry(present, wanted, add=add)}}
+        removals = removed_by(repository, found, patch)
+        add_keeps_more = removals != removed_by(repository, found, adding)
+        review(removals, output, confirm, _ADD_HINT if add_keeps_more else "")
+        return patch
 
     def read() -> ShownRecord:
-        return record(url, repository, entries=False) if wanted else {}
+        return record(url, repository, entries=False)
 
     repository = repository_key(name)
     failed = f"the access of the job {job} to {name} is unchanged"
@@ -113,6 +145,15 @@ def _set(url: str, name: str, job: str, wanted: Patch | None, output: Output) ->
         url, repository, read, patch_of, failed, check_with=f"gitquorum repo job {name}"
     )
     output.result({"repo_id": repository, "job": job, "changed": bool(answer.get("changed"))})
+
+
+def _entry(present: ShownJob | None, wanted: Patch | None, *, add: bool) -> Patch | None:
+    if not (present and wanted):
+        return wanted
+    if add:
+        return wanted | {"may": "read"} if present.get("may") == "read" else wanted
+    # Null deletes the old claims.
+    return wanted | {"claims": dict.fromkeys(present.get("claims", {})) | wanted["claims"]}
 
 
 def _jobs(url: str, name: str) -> dict[str, ShownJob]:

@@ -7,11 +7,13 @@ from typing import Annotated
 import typer
 
 from node.access import links
+from node.access.removals import removed_by
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record
-from node.command.options import NodeUrl
+from node.command.options import Confirm, NodeUrl, never_ask
 from node.command.output import Output
+from node.command.previews import review
 from node.common.text.printable import printable
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
@@ -33,13 +35,20 @@ def link(
     add: Annotated[
         bool, typer.Option("--add", help="Keep the account's other links at this issuer.")
     ] = False,
+    confirm: Confirm = never_ask,
 ) -> None:
     """Link an account to a single sign-on (OIDC) identity.
     Without --add, this replaces its links at the issuer."""
     account = owner_name(name)
     patch_of = links.adding if add else links.replacing
     before, changed = _change(
-        url, account, issuer, lambda linked: patch_of(linked, issuer, subject)
+        url,
+        account,
+        issuer,
+        lambda linked: patch_of(linked, issuer, subject),
+        output,
+        confirm,
+        hint="to add a login beside the others, use --add",
     )
     replaced = (
         [] if add else [each for each in links.at(before, issuer).values() if each != subject]
@@ -66,6 +75,7 @@ def unlink(
     subject: Annotated[
         str | None, typer.Argument(help="Only this subject. Default: all links at the issuer.")
     ] = None,
+    confirm: Confirm = never_ask,
 ) -> None:
     """Unlink a single sign-on identity. Keeps the account and its tokens."""
     account = owner_name(name)
@@ -90,7 +100,7 @@ def unlink(
             return f"{account} can still sign in with {issuer} as {left}"
         return f"{account} can no longer sign in with {issuer}"
 
-    before, changed = _change(url, account, issuer, patch_of)
+    before, changed = _change(url, account, issuer, patch_of, output, confirm)
     output.result(
         {"account": account, "issuer": issuer, "subject": subject, "changed": changed},
         state(before),
@@ -98,7 +108,13 @@ def unlink(
 
 
 def _change(
-    url: str, account: str, issuer: str, patch_of: Callable[[links.Links], links.LinksPatch]
+    url: str,
+    account: str,
+    issuer: str,
+    patch_of: Callable[[links.Links], links.LinksPatch],
+    output: Output,
+    confirm: Confirm,
+    hint: str = "",
 ) -> tuple[links.Links, bool]:
     """Returns the links that the account had, and whether they have changed."""
 
@@ -113,7 +129,9 @@ def _change(
             return {}
 
     def patch(found: ShownRecord) -> Patch:
-        return {"links": patch_of(found.get("links", {}))}
+        wanted = {"links": patch_of(found.get("links", {}))}
+        review(removed_by(account, found, wanted), output, confirm, hint)
+        return wanted
 
     failed = f"the login of {account} at {issuer} is unchanged"
     found, answer = change_record(

@@ -10,6 +10,7 @@ import typer
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER
 from node.access.ref_patterns import overlap
+from node.access.removals import added_to, removed_by
 from node.access.reporters import why_unknown
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
@@ -18,8 +19,9 @@ from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record, repository_key
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
-from node.command.options import NodeUrl
+from node.command.options import Confirm, NodeUrl, never_ask
 from node.command.output import Output, table
+from node.command.previews import review
 from node.common.text.access_records import ANY_REPORTER
 
 Target = Annotated[
@@ -30,6 +32,7 @@ Target = Annotated[
 ]
 
 _DEFAULT = ShownRule(push=["write"], force=["admin"])
+_ADD_HINT = "to extend a list instead of replacing it, use --add"
 _NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
 
 
@@ -102,12 +105,20 @@ def protect(
     no_status: Annotated[
         bool, typer.Option("--no-status", help="Remove all required statuses from the rule.")
     ] = False,
+    add: Annotated[
+        bool,
+        typer.Option(
+            "--add", help="Add the given statuses and names to the rule's lists, and keep the rest."
+        ),
+    ] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
+    confirm: Confirm = never_ask,
 ) -> None:
     """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that
     matches the branch.
 
-    When you change an existing rule, the settings that you omit stay as they are."""
+    When you change an existing rule, the settings that you omit stay as they are. A list that you
+    give replaces the present one, unless you use --add."""
     name = name.removesuffix("/*")
     key = repository_key(name) if "/" in name else owner_name(name)
     if bypass and no_bypass:
@@ -115,6 +126,10 @@ def protect(
     if no_status and (status or strict or bypass or reporter):
         raise CommandError(
             "--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE
+        )
+    if add and not (push or force or status or bypass or reporter):
+        raise CommandError(
+            "--add needs --status, --push, --force, --bypass or --reporter", Exit.USAGE
         )
 
     rule: Patch = {}
@@ -138,7 +153,9 @@ def protect(
             "--off cannot be used with --push, --force or any option about statuses", Exit.USAGE
         )
     if pattern is not None:
-        _change(url, name, key, full_pattern(pattern), None if off else rule, output)
+        _change(
+            url, name, key, full_pattern(pattern), None if off else rule, output, confirm, add=add
+        )
     elif rule or off:
         raise CommandError(
             f"name a branch or a pattern, as in: gitquorum repo protect {name} main", Exit.USAGE
@@ -147,9 +164,23 @@ def protect(
         _show(url, name, key, output)
 
 
-def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output: Output) -> None:
+def _change(
+    url: str,
+    name: str,
+    key: str,
+    refs: str,
+    rule: Patch | None,
+    output: Output,
+    confirm: Confirm,
+    *,
+    add: bool,
+) -> None:
     reporters = rule.get("reporters") if rule else None
     tokens = [each for each in reporters or () if each.startswith(CREDENTIAL_PREFIX)]
+
+    def extended(found: ShownRecord) -> Patch | None:
+        present = _own(key, found).get(refs)
+        return added_to(present, rule) if rule and present is not None else rule
 
     def patch_of(found: ShownRecord) -> Patch:
         if rule == _NO_STATUSES and refs not in _own(key, found):
@@ -167,7 +198,14 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
             reason = why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {}))
             if reason:
                 raise CommandError(reason, Exit.USAGE)
-        return {"protect": {refs: rule}}
+        adding = {"protect": {refs: extended(found)}}
+        patch = adding if add else {"protect": {refs: rule}}
+        removals = removed_by(key, found, patch)
+        add_keeps_more = refs in found.get("protect", {}) and removals != removed_by(
+            key, found, adding
+        )
+        review(removals, output, confirm, _ADD_HINT if add_keeps_more else "")
+        return patch
 
     see = f"gitquorum repo protect {name}"
     read = partial(record, url, key, entries=bool(tokens))
@@ -177,6 +215,9 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
     own = _own(key, found)
     done = {"changed": bool(answer.get("changed")), "changes": answer.get("changes", [])}
 
+    if add:
+        rule = extended(found)
+        _warn_of_open_lists(rule or {}, output)
     if rule and rule.get("statuses"):
         old = own.get(refs, {})
         if "bypass" in old and "bypass" not in rule:
@@ -196,6 +237,12 @@ def _change(url: str, name: str, key: str, refs: str, rule: Patch | None, output
     _warn_of_overlaps(url, name, key, refs, own, output)
     kind = "repo_id" if "/" in key else "owner"
     output.result({kind: key, "protect": {refs: rule}, **done})
+
+
+def _warn_of_open_lists(rule: Patch, output: Output) -> None:
+    for field, option in (("push", "--push"), ("reporters", "--reporter")):
+        if "write" in (rule.get(field) or ()):
+            output.warning(f"{option} still includes every writer; to restrict it, omit --add")
 
 
 def _warn_of_overlaps(

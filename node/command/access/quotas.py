@@ -10,10 +10,11 @@ from rich.table import Table
 
 from node.answers.access import Quota
 from node.client.errors import CommandError, Exit
-from node.client.records import change, owner_name, records, repository_key
+from node.client.records import applied, owner_name, records, repository_key
 from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
+from node.command.previews import show_replaced
 from node.common.text.sizes import size_text
 
 _SIZE = re.compile(r"(\d{1,16}(?:\.\d{1,3})?) ?(?:([kmgt])(i?)b|b)?", re.ASCII)
@@ -30,12 +31,13 @@ def set_(url: NodeUrl, name: Name, size: Size, output: Output) -> None:
     """Set or remove a quota. Requires a cluster admin."""
     key = _key(name)
     limit = _bytes_of(size)
-    change(
+    answer = applied(
         url,
         {key: {"quota_bytes": limit}},
         f"the quota of {name} is unchanged",
         check_with=f"gitquorum quota show {name}",
     )
+    show_replaced(answer, output)
     shown = show(url, name, output)
     if limit is not None and shown["used_bytes"] > limit:
         output.warning(f"{name} is over its quota: it keeps its data, and accepts no more")

@@ -6,15 +6,18 @@ from typing import Annotated, Literal
 
 import typer
 
+from node.access.removals import Removal, removed_by
 from node.answers.common import Noted
 from node.answers.outcomes import Edited
+from node.answers.repositories import Repository
 from node.client.errors import CommandError, Exit
-from node.client.records import applied, has_record, owner_name, repository_key, roles
+from node.client.records import applied, has_record, owner_name, record, repository_key, roles
 from node.client.repositories import path_of, repository_name
-from node.client.rest import NodeSilent
+from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import settled, show_notes, write
-from node.command.options import At, NodeUrl, RepoName, url_of
+from node.command.options import At, Confirm, NodeUrl, RepoName, never_ask, url_of
 from node.command.output import Output, table
+from node.command.previews import review, show_replaced
 from node.command.repo import outposts
 
 Who = Annotated[str, typer.Argument(help="An account or a group.", metavar="NAME")]
@@ -38,6 +41,7 @@ def grant(url: NodeUrl, name: RepoName, who: Who, role: Role, output: Output) ->
         check_with=_show_command(name),
     )
     changed = bool(body.get("changed"))
+    show_replaced(body, output)
     notes = show_notes(body, output)
     if had_no_settings or (wanted is None and not changed):
         output.warning(
@@ -148,6 +152,7 @@ def edit_command(
         ),
     ] = False,
     node: At = None,
+    confirm: Confirm = never_ask,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
     if internal and public is not None:
@@ -168,13 +173,25 @@ def edit_command(
             url_of(context, node), name, outpost, output, writes=writes, policy=policy
         )
     elif no_outpost is not None:
-        outposts.remove(url_of(context, node), name, no_outpost, output, accept_loss=accept_loss)
+        outposts.remove(
+            url_of(context, node),
+            name,
+            no_outpost,
+            output,
+            accept_loss=accept_loss,
+            confirm=confirm,
+        )
     else:
-        edit(url_of(context, node), name, output, wanted, default_branch)
+        edit(url_of(context, node), name, output, wanted, default_branch, confirm)
 
 
 def edit(
-    url: str, name: str, output: Output, settings: Mapping[str, object], default_branch: str | None
+    url: str,
+    name: str,
+    output: Output,
+    settings: Mapping[str, object],
+    default_branch: str | None,
+    confirm: Confirm = never_ask,
 ) -> None:
     """Changes only the given settings.
     The default branch is set first, because the node may refuse that change."""
@@ -182,13 +199,15 @@ def edit(
     wanted = {key: value for key, value in settings.items() if value is not None}
     if not wanted and default_branch is None:
         raise CommandError("nothing to change: specify an option, for example --public", Exit.USAGE)
+    head = default_branch
+    if head is not None and not head.startswith("refs/"):
+        head = f"refs/heads/{head}"
+    review(_removals(url, name, wanted, head), output, confirm)
+
     changed = False
     wanted_head = {}
     notes = Noted()
-    if default_branch is not None:
-        head = (
-            default_branch if default_branch.startswith("refs/") else f"refs/heads/{default_branch}"
-        )
+    if head is not None:
         answer = write(
             url,
             "PATCH",
@@ -207,6 +226,24 @@ def edit(
     output.result(
         {"repo_id": str(repository), **wanted_head, **wanted, "changed": changed, **notes}
     )
+
+
+@linearizable_reads()
+def _removals(url: str, name: str, wanted: Mapping[str, object], head: str | None) -> list[Removal]:
+    repository = repository_name(name)
+    try:
+        present = record(url, repository.key, entries=False)
+    except CommandError as error:
+        if error.code is Exit.UNAVAILABLE:
+            return [Removal("replace settings whose present values cannot be read now")]
+        return []  # the cluster is open, or the edit reports the reason
+    found = removed_by(repository.key, present, wanted)
+    if head is not None:
+        old = get(url, path_of(repository)).body_as(Repository).get("head", head)
+        if old != head:
+            branch = old.removeprefix("refs/heads/")
+            found.append(Removal(f"stop protecting {branch} with the rules for the default branch"))
+    return found
 
 
 def _show_command(name: str) -> str:

@@ -21,6 +21,7 @@ from node.access.changes import changes_of
 from node.access.edit import edited, storable
 from node.access.parts import ID_BYTES, split, tags_of
 from node.access.records import RecordRefused, decode
+from node.access.removals import removed_by_all
 from node.access.state import AccessState
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.records import ShownRecord
@@ -31,8 +32,9 @@ from node.client.renames import in_present_names, renames_missing_from
 from node.client.repositories import each_listed, present_name
 from node.client.rest import get, linearizable_reads
 from node.client.writes import show_notes
-from node.command.options import Apply, NodeUrl
+from node.command.options import Apply, NodeUrl, never_ask
 from node.command.output import Output, table
+from node.command.previews import review
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.protocol.levels import HIGHEST
@@ -90,6 +92,7 @@ def import_(
         for name, each in patch.items()
         for setting, value in _leaves(name, each)
     ]
+    review(removed_by_all(before, patch), output, never_ask)
     if not yes:
         said = table(("record", "setting", "would be"), rows)
         output.result({"patch": patch, "changed": False, "changes": changes}, said)

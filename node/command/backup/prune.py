@@ -5,12 +5,14 @@ from typing import Annotated, Any
 
 import typer
 
+from node.access.removals import Removal
 from node.backup import Keep, prune_backups
 from node.client.errors import CommandError, Exit
 from node.client.wording import counted, megabytes, some
 from node.command.backup.destination import BackupFolder
-from node.command.options import From
+from node.command.options import Confirm, From, never_ask
 from node.command.output import Output
+from node.command.previews import review
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,7 @@ def prune(
             help="Remove this backup, even if it has the only copy of some data. Repeatable.",
         ),
     ] = None,
+    confirm: Confirm = never_ask,
 ) -> dict[str, Any]:
     """Remove old backups, except those that have the only copy of some data. Needs no cluster and
     no free space."""
@@ -63,6 +66,12 @@ def prune(
             "say what to keep, with --keep, --keep-hourly, --keep-daily or --keep-monthly",
             Exit.USAGE,
         )
+    # A preview reads all backups once more, so a script gets only the result.
+    if not dry_run and confirm is not never_ask:
+        planned, notices = prune_backups(path, wanted, give_up or (), dry_run=True)
+        if planned.removed:
+            text = f"delete {counted(len(planned.removed), 'backup')}: {some(planned.removed)}"
+            review([Removal(text)], output, confirm, "\n".join(notices))
     pruned, notices = prune_backups(path, wanted, give_up or (), dry_run=dry_run)
     result = {
         "folder": str(path),

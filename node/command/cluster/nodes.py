@@ -11,6 +11,7 @@ import typer
 from rich.console import Group
 from rich.filesize import decimal
 
+from node.access.removals import Removal
 from node.answers.members import ListedNode, ListedNodes, NodeInvitation
 from node.client.errors import CommandError, Exit
 from node.client.rest import PROBE_S, Body, NodeSilent, first_alive, request
@@ -19,7 +20,7 @@ from node.client.wording import counted
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import Output, table
-from node.command.previews import DryRun, show_dry_run
+from node.command.previews import DryRun, review, show_dry_run
 from node.common.platform.installation import helm_release
 from node.protocol.model.reasons import Reason, received
 
@@ -251,8 +252,14 @@ def set_read_replicas(
         ),
     ],
     output: Output,
+    confirm: Confirm,
 ) -> None:
     """Set how many copies of a repository are kept in each region other than the home region."""
+    listed = survey(url)
+    if number < listed["read_replicas"] and len(_regions(listed)) > 1:
+        surplus = counted(listed["read_replicas"] - number, "copy", "copies")
+        text = f"delete up to {surplus} of each repository in each region outside its home"
+        review([Removal(text)], output, confirm)
     listed = set_placement(url, {"read_replicas": number})
     show(listed, output)
 

@@ -1,15 +1,18 @@
 """``gitquorum repo import``: the options and the output. ``node.importing`` does the work."""
 
 import os
+from collections.abc import Mapping, Sequence
 from typing import Annotated, Any
 
 import typer
 
+from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.client.repositories import clone_url
 from node.client.wording import listed
-from node.command.options import ClientUrl, NodeUrl
+from node.command.options import ClientUrl, Confirm, NodeUrl, never_ask
 from node.command.output import Output
+from node.command.previews import review
 from node.command.repo.import_summary import as_json, as_text, show_losses
 from node.importing import Job, import_all, import_repository, preview_all, pruned_refs
 
@@ -95,6 +98,7 @@ def import_(
         bool, typer.Option("--missing-files", help="Skip files that the source has lost.")
     ] = False,
     client_url: ClientUrl = "",
+    confirm: Confirm = never_ask,
 ) -> dict[str, Any]:
     """Copy a repository from another Git server: branches, tags, notes, default branch and large
     files.
@@ -131,6 +135,18 @@ def import_(
         missing_files=missing_files,
         client_url=client_url,
     )
+    # A preview reads the source once more, so a script gets only the report of the run.
+    if prune and not dry_run and confirm is not never_ask:
+        if all_:
+            preview = preview_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+            removals = _removals(preview.losses)
+            try:
+                preview.check()
+            except CommandError as error:
+                removals.append(Removal(f"perhaps remove more: {error}"))
+        else:
+            removals = _removals({name: pruned_refs(url, job, output)})
+        review(removals, output, confirm)
     if all_ and dry_run:
         preview = preview_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
         result = show_losses(preview.losses, output)
@@ -161,3 +177,11 @@ def import_(
     if report.problem:
         raise CommandError(report.problem)
     return result
+
+
+def _removals(losses: Mapping[str, Sequence[str]]) -> list[Removal]:
+    return [
+        Removal(f"update {name} with --prune, which {line}")
+        for name in sorted(losses)
+        for line in losses[name]
+    ]

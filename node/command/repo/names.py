@@ -5,9 +5,11 @@ from typing import Annotated
 
 import typer
 
+from node.access.removals import Removal, removed_by
 from node.answers.names import Named, Trashed, TrashPage, TrashSettings
 from node.client.errors import CommandError, Exit
 from node.client.progress import announce
+from node.client.records import record
 from node.client.repositories import (
     clone_url,
     pages_of_owner,
@@ -18,9 +20,18 @@ from node.client.repositories import (
 from node.client.rest import get_pages
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
-from node.command.options import ById, ClientUrl, NodeUrl, Question, RepoName, always_ask
+from node.command.options import (
+    ById,
+    ClientUrl,
+    Confirm,
+    NodeUrl,
+    Question,
+    RepoName,
+    always_ask,
+    never_ask,
+)
 from node.command.output import Output, table
-from node.command.previews import DryRun, show_dry_run
+from node.command.previews import DryRun, review, show_dry_run
 from node.common.text.printable import printable
 
 TRASH = "/-/trash"
@@ -62,6 +73,7 @@ def rename(
         ),
     ] = False,
     client_url: ClientUrl = "",
+    confirm: Confirm = never_ask,
 ) -> None:
     """Rename a repository, or transfer it.
     The old name keeps working until another repository takes it."""
@@ -69,6 +81,10 @@ def rename(
     wanted = repository_name(new)
     asked = {"to": new, "keep_access": keep_access}
     last = repository_name(present_name(url, name))
+    drops_access = last.owner_id != wanted.owner_id and not keep_access
+    # A script gets the node's own list, after the transfer.
+    if drops_access and confirm is not never_ask:
+        review(_lost_in_transfer(url, last.key), output, confirm, "to keep them, use --keep-access")
     answer = write(
         url,
         "POST",
@@ -82,7 +98,7 @@ def rename(
         f"renamed {name} to {new}",
         f"update clones with: git remote set-url origin {clone_url(client_url or url, new)}",
     ]
-    if last.owner_id != wanted.owner_id and not keep_access:
+    if drops_access:
         lines.insert(
             1,
             "any grants, tokens, deploy keys and CI jobs were removed, "
@@ -91,6 +107,12 @@ def rename(
     lines[-1:-1] = _changes(body)
     output.result(body, "\n".join(lines) if body["changed"] else f"it is named {new} already")
     show_notes(body, output)
+
+
+def _lost_in_transfer(url: str, name: str) -> list[Removal]:
+    patch = dict.fromkeys(("grants", "tokens", "keys", "jobs"))
+    hooks = Removal(f"remove {name} from any webhooks and push mirrors that name it")
+    return [*removed_by(name, record(url, name), patch), hooks]
 
 
 def _changes(body: Named) -> list[str]:
@@ -111,9 +133,14 @@ def trash(
             ),
         ),
     ] = None,
+    confirm: Confirm = never_ask,
 ) -> None:
     """List the deleted repositories that you may undelete."""
     if days is not None:
+        before = next(_trash_pages(url))["days"]
+        if days < before:
+            text = f"stop keeping newly deleted repositories for {counted(before, 'day')}"
+            review([Removal(text)], output, confirm)
         answer = write(
             url, "PATCH", TRASH, {"days": days}, check_with=LIST_COMMAND, timeout_s=WRITE_S
         )

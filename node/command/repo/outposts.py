@@ -8,6 +8,7 @@ from urllib.parse import quote
 
 from rich.table import Table
 
+from node.access.removals import Removal
 from node.answers.nodes import Health
 from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPage
 from node.client.errors import CommandError, Exit
@@ -15,8 +16,9 @@ from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, get_pages
 from node.client.wording import counted
 from node.client.writes import settled, write
-from node.command.options import NodeUrl, RepoName
+from node.command.options import Confirm, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
+from node.command.previews import review
 
 WAIT_S = 30.0
 """How long the command waits for the outpost. A timeout does not cancel the operation."""
@@ -76,7 +78,18 @@ def configure(
     output.result(found, "\n".join(lines))
 
 
-def remove(url: str, name: str, region: str, output: Output, *, accept_loss: bool) -> None:
+def remove(
+    url: str,
+    name: str,
+    region: str,
+    output: Output,
+    *,
+    accept_loss: bool,
+    confirm: Confirm = never_ask,
+) -> None:
+    if accept_loss:
+        text = f"discard any pushes to {name}@{region} that have not reached home"
+        review([Removal(text)], output, confirm, f"to count them, run: {_show_command(name)}")
     path = f"{_path(name)}/{quote(region, safe='')}{'?accept_loss=true' if accept_loss else ''}"
     body = settled(
         write(url, "DELETE", path, check_with=_show_command(name), timeout_s=WRITE_S),

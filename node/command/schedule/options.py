@@ -3,10 +3,12 @@
 import os
 import re
 import time
+from collections.abc import Container
 from dataclasses import dataclass
 from typing import Annotated, cast, get_args
 
 import typer
+from msgspec.structs import replace
 
 from node.catalog.backup_schedules import Hours, Plan, offset_minutes
 from node.client.errors import CommandError, Exit
@@ -74,6 +76,18 @@ class PlanOptions:
             keep=self._kept(is_folder=bool(node)),
         )
 
+    def updated(self, present: Plan, given: Container[str]) -> Plan:
+        """Changes only the options that were ``given``. Raises ``CommandError``."""
+        new = self.plan(present.destination, present.node)
+        plan = replace(present, keep={} if self.keep_all else {**present.keep, **self._counts()})
+        if "every" in given:
+            plan = replace(plan, every_h=new.every_h)
+        if "at" in given:
+            plan = replace(plan, at_minute=new.at_minute, zone=new.zone)
+        if "verify_every" in given:
+            plan = replace(plan, verify_days=new.verify_days)
+        return plan
+
     def _time_and_zone(self) -> tuple[int, str]:
         """If this machine's zone has no known name, the time is converted to UTC."""
         if not re.fullmatch(r"([01][0-9]|2[0-3]):[0-5][0-9]", self.at):
@@ -87,19 +101,28 @@ class PlanOptions:
             return at_minute, zone
         return (at_minute - offset) % (24 * 60), ""
 
-    def _kept(self, *, is_folder: bool) -> dict[str, int]:
+    def _counts(self) -> dict[str, int]:
         counts = {
             "last": self.keep,
             "hourly": self.keep_hourly,
             "daily": self.keep_daily,
             "monthly": self.keep_monthly,
         }
-        given = {kind: count for kind, count in counts.items() if count}
+        return {kind: count for kind, count in counts.items() if count}
+
+    def _kept(self, *, is_folder: bool) -> dict[str, int]:
+        given = self._counts()
         if given and self.keep_all:
             raise CommandError("--keep-all contradicts the other --keep options", Exit.USAGE)
         if given or self.keep_all:
             return given
         return NIGHTLY_FOLDER if is_folder and self.every == 24 else USUAL
+
+
+def given_options(context: typer.Context) -> set[str]:
+    """Returns the parameters that are on the command line, even with their default value."""
+    sources = {name: context.get_parameter_source(name) for name in context.params}
+    return {name for name, source in sources.items() if source and source.name == "COMMANDLINE"}
 
 
 def _own_zone() -> str:

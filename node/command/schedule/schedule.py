@@ -7,7 +7,9 @@ timer instead.
 
 import os
 import time
+from collections.abc import Container, Iterator, Mapping
 from dataclasses import replace
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -19,7 +21,15 @@ from node.backup import Destination, check_destination
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import first_alive, get
-from node.client.schedules import remove_schedule, request_run, schedules_at, set_schedule
+from node.client.schedules import (
+    PresentSchedule,
+    present_schedule,
+    remove_schedule,
+    request_run,
+    schedules_at,
+    set_schedule,
+)
+from node.client.writes import redone
 from node.command.backup.destination import StoreOptions, destination_of
 from node.command.backup.machine import disk_warning
 from node.command.local.home import ClusterNode, Home
@@ -28,7 +38,8 @@ from node.command.options import Confirm, From
 from node.command.output import Output, facts
 from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
-from node.command.schedule.options import PlanOptions, what_is_kept, when
+from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
+from node.command.schedule.removals import deleted_backups, dropped_retention, dropped_settings
 from node.command.schedule.secrets import secrets_of
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
@@ -62,6 +73,14 @@ def schedule_backup(
     output: Output,
     confirm: Confirm,
     *,
+    given: Annotated[set[str], From(given_options)],
+    update: Annotated[
+        bool,
+        typer.Option(
+            "--update",
+            help="Change only the given times and --keep options of the destination's schedule.",
+        ),
+    ] = False,
     show: Annotated[bool, typer.Option("--show", help="Show the schedules and results.")] = False,
     now: Annotated[bool, typer.Option("--now", help="Run an existing schedule now.")] = False,
     off: Annotated[
@@ -74,14 +93,17 @@ def schedule_backup(
 
     The backups include the cluster's shared keys, and the cluster verifies them regularly. By
     default, it keeps 24 hourly, 30 daily and 12 monthly backups. For a nightly backup to a folder,
-    it keeps the last 30."""
+    it keeps the last 30.
+
+    Without --update, this replaces the whole schedule, and one --keep option turns off the others.
+    """
     actions = (show, now, off).count(True)
     if not (actions or path):
         raise CommandError(
             "name the folder or the bucket of the backups, or give --show, --now or --off",
             Exit.USAGE,
         )
-    if actions > 1 or (actions and options != PlanOptions()):
+    if actions > 1 or (actions and (update or options != PlanOptions())):
         raise CommandError("--show, --now and --off take only the destination", Exit.USAGE)
     command = _Command(home, output, confirm, dry_run=dry_run)
     if show:
@@ -91,7 +113,8 @@ def schedule_backup(
     elif off:
         command.remove(path)
     elif path:
-        command.set(destination_of(path, store), options)
+        destination = destination_of(path, store)
+        redone(lambda: command.set(destination, options, given if update else None))
 
 
 class _Command:
@@ -102,7 +125,11 @@ class _Command:
         self._confirm = confirm
         self._dry_run = dry_run
 
-    def set(self, destination: Destination, options: PlanOptions) -> None:
+    def set(
+        self, destination: Destination, options: PlanOptions, only: Container[str] | None
+    ) -> None:
+        """Replaces the schedule, or changes ``only`` these options of it.
+        Raises ``Outdated`` if another command changes it in the meantime."""
         node = self._own_node()
         folder = destination.path and destination.path.resolve()
         if folder:
@@ -112,13 +139,20 @@ class _Command:
         refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", self._level())
         if refusal:
             is_nightly = options == PlanOptions(at=options.at, keep=options.keep)
-            if not (self._machine and folder and is_nightly) or destination.secret:
+            if (
+                not (self._machine and folder and is_nightly)
+                or destination.secret
+                or only is not None
+            ):
                 raise CommandError(refusal, Exit.USAGE)
             self._set_timer(self._machine, folder, plan.keep["last"], options.at)
             return
 
         secrets = secrets_of(destination)
-        if not self._shown_first(self._steps(plan, destination)):
+        present = present_schedule(self._url(), plan.node)
+        if only is not None:
+            plan = options.updated(_plan_to_update(present, plan.destination), only)
+        if not self._shown_replacement(present.report, plan, destination, hints=only is None):
             return
         backups = 0
         # A mistake must not replace a working schedule.
@@ -126,18 +160,46 @@ class _Command:
             backups = check_destination(self._url(), destination, self._output)
         if folder:
             self._prepare(destination, folder)
-        schedule = set_schedule(self._url(), plan, secrets, is_empty=not backups)
+        schedule = set_schedule(
+            self._url(), plan, secrets, is_empty=not backups, basis=present.basis
+        )
         if folder and self._machine:
             timer.remove_timer(self._machine)
         schedule = await_results(self._url, schedule, self._output)
         self._output.result(
-            _result(schedule) | {"at": options.at},
+            _result(schedule) | {"at": options.at if only is None else _clock(plan.at_minute)},
             f"{plan.destination} has a backup, and gets one {when(plan.every_h, schedule['at'])}",
         )
 
-    def _steps(self, plan: Plan, destination: Destination) -> list[str]:
-        hour, minute = divmod(plan.utc_minute(int(time.time() * 1000)), 60)
-        times = when(plan.every_h, f"{hour:02}:{minute:02}")
+    def _shown_replacement(
+        self, old: ScheduledBackup | None, plan: Plan, destination: Destination, *, hints: bool
+    ) -> bool:
+        at = _clock(plan.utc_minute(int(time.time() * 1000)))
+        steps = self._steps(plan, at, destination)
+        hint = ""
+        if old and not old["timer"]:
+            dropped = list(dropped_settings(old, plan, at))
+            if old["destination"] != plan.destination:
+                steps.append(f"make no more backups to {old['destination']}")
+            elif dropped and hints:
+                hint = "to keep the settings that you have omitted, use --update"
+            steps += dropped
+        elif plan.node:
+            steps += self._dropped_with_timer(plan.destination, plan.keep)
+        steps += deleted_backups(destination, plan.keep, datetime.now(UTC))
+        return self._shown_first(steps, hint)
+
+    def _dropped_with_timer(self, folder: str, keep: Mapping[str, int]) -> Iterator[str]:
+        timed = timer.timer_folder(self._machine) if self._machine else None
+        if timed is None:
+            return
+        if timed and timed != folder:
+            yield f"make no more backups to {timed}"
+        if last := timer.timer_keep():
+            yield from dropped_retention({"last": last}, keep)
+
+    def _steps(self, plan: Plan, at: str, destination: Destination) -> list[str]:
+        times = when(plan.every_h, at)
         runner = plan.node or "any healthy node"
         steps = [
             f"let {runner} back up the cluster to {plan.destination}, now and {times}",
@@ -150,9 +212,6 @@ class _Command:
             steps.append("store the bucket's credentials in the cluster, encrypted")
         elif self._machine:
             steps.append(f"give that folder to the user {service.USER}, which may restart the node")
-        for each in schedules_at(self._url()):
-            if each["node_id"] == plan.node and each["destination"] != plan.destination:
-                steps.append(f"make no more backups to {each['destination']}")
         return steps
 
     def _prepare(self, destination: Destination, folder: Path) -> None:
@@ -172,6 +231,8 @@ class _Command:
                 f"and remove all but the last {keep} backups"
             ),
             _keys_step(destination),
+            *self._dropped_with_timer(str(folder), {"last": keep}),
+            *deleted_backups(destination, {"last": keep}, datetime.now(UTC)),
         ]
         if not self._shown_first(steps):
             return
@@ -253,8 +314,8 @@ class _Command:
             found.sort(key=lambda each: each["node_id"] != own)
         return found[0] if found else None
 
-    def _shown_first(self, steps: list[str]) -> bool:
-        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run)
+    def _shown_first(self, steps: list[str], hint: str = "") -> bool:
+        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run, hint=hint)
 
     def _own_node(self) -> ClusterNode:
         """In a local cluster, that is the first node."""
@@ -270,6 +331,23 @@ class _Command:
     def _url(self) -> str:
         urls = (self._own_node().url, *(each.url for each in self._home.load().nodes))
         return first_alive(dict.fromkeys(urls), local=self._home.exists)
+
+
+def _plan_to_update(present: PresentSchedule, destination: str) -> Plan:
+    if present.report is None or present.report["destination"] != destination:
+        advice = "omit --update, or see: gitquorum schedule-backup --show"
+        raise CommandError(f"no backup to {destination} is scheduled; {advice}", Exit.NOT_FOUND)
+    if present.report["timer"]:
+        advice = "omit --update, and give all options"
+        raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
+    if present.plan is None:
+        raise CommandError("this node is too old for --update: upgrade it", Exit.USAGE)
+    return present.plan
+
+
+def _clock(minute_of_day: int) -> str:
+    hour, minute = divmod(minute_of_day, 60)
+    return f"{hour:02}:{minute:02}"
 
 
 def _keys_step(destination: Destination) -> str:

@@ -1,11 +1,12 @@
 """The systemd timer that makes nightly backups until the cluster's level lets it store a schedule.
 Timers that earlier releases have installed are of the same kind."""
 
+import re
 import time
 from pathlib import Path
 
 from node.command.backup.machine import save_schedule
-from node.command.deploy.machines import PROGRAM
+from node.command.deploy.machines import PROGRAM, UNITS
 from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.setup import service
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
@@ -61,6 +62,13 @@ def timer_folder(home: MachineNode) -> str | None:
     if record:
         return record.folder
     return "" if service.has_timer() else None
+
+
+def timer_keep() -> int | None:
+    """Returns how many backups this machine's timer keeps, if that is known."""
+    unit = system_path(UNITS) / f"{service.BACKUP}.service"
+    found = re.search(r" --keep (\d+)", unit.read_text()) if unit.exists() else None
+    return int(found[1]) if found else None
 
 
 def remove_timer(home: MachineNode) -> None:

@@ -6,12 +6,14 @@ from typing import Annotated
 
 import typer
 
+from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.command.cluster.status import node_statuses
 from node.command.machine_node import MachineNode, as_owner_of
 from node.command.options import From
 from node.command.output import Output
 from node.command.own_folder import use_folder
+from node.command.previews import review
 from node.command.setup import folder, service
 from node.command.setup.waiting import wait_until_ready
 
@@ -47,7 +49,12 @@ Machine = Annotated[MachineNode, From(_machine_alone)]
 
 
 def show_first(
-    steps: Sequence[str], output: Output, confirm: Callable[[str], None], *, dry_run: bool
+    steps: Sequence[str],
+    output: Output,
+    confirm: Callable[[str], None],
+    *,
+    dry_run: bool,
+    hint: str = "",
 ) -> bool:
     """Shows the steps, asks on a terminal, and returns whether to take them."""
     lines = [f"  {step}" for step in steps]
@@ -56,9 +63,10 @@ def show_first(
             {"steps": steps},
             "\n".join(("Nothing was changed. Without --dry-run, this would:", *lines)),
         )
+        if hint:
+            output.warning(hint)
         return False
-    output.progress("\n".join(("This will:", *lines)))
-    confirm("Continue?")
+    review(map(Removal, steps), output, confirm, hint)
     return True
 
 

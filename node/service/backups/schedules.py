@@ -6,9 +6,17 @@ from collections.abc import Callable
 import structlog
 from msgspec.structs import replace
 
+from node.access.basis import BasisChanged
 from node.access.records import RecordRefused
 from node.answers.backups import ScheduledBackup
-from node.catalog.backup_schedules import Plan, Schedule, encode, planned, schedules_in
+from node.catalog.backup_schedules import (
+    Plan,
+    Schedule,
+    basis_of_plan,
+    encode,
+    planned,
+    schedules_in,
+)
 from node.catalog.repositories import Lists
 from node.catalog.restoration import awaits_takeover
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, read_hook_keys
@@ -61,13 +69,22 @@ class BackupSchedules:
     async def refresh(self) -> None:
         await self._catalog.refresh()
 
-    async def set(self, actor: str, plan: Plan, secrets: str, *, is_empty: bool = False) -> None:
+    async def set(
+        self, actor: str, plan: Plan, secrets: str, *, is_empty: bool = False, basis: str = ""
+    ) -> None:
+        """Raises ``BasisChanged`` if ``basis`` is given, and is not that of the present plan."""
         self._check(plan)
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
-        await self.change(
-            actor, plan.key, lambda earlier: planned(earlier, plan, box, now_ms, is_empty=is_empty)
-        )
+
+        def edit(earlier: Schedule | None) -> Schedule:
+            present = earlier.plan if earlier else None
+            # An earlier attempt of this request may have stored the plan.
+            if basis and basis != basis_of_plan(present) and present != plan:
+                raise BasisChanged
+            return planned(earlier, plan, box, now_ms, is_empty=is_empty)
+
+        await self.change(actor, plan.key, edit)
         log.info("backup scheduled", destination=plan.destination, account=actor)
 
     async def restore(self, actor: str, plan: Plan, box: str) -> None:

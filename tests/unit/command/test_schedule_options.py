@@ -1,10 +1,13 @@
-"""``schedule-backup --at`` means this machine's clock, in summer as in winter."""
+"""The plan that the options of ``schedule-backup`` make, and what it takes from an earlier one."""
 
 import time
 
 import pytest
+from msgspec.structs import replace
 
-from node.command.schedule.options import PlanOptions
+from node.catalog.backup_schedules import Plan
+from node.command.schedule.options import USUAL, PlanOptions
+from node.command.schedule.removals import dropped_retention
 
 
 @pytest.fixture
@@ -33,3 +36,22 @@ def test_the_time_in_a_zone_without_a_name_is_converted_to_utc(set_zone):
     plan = PlanOptions(at="02:30").plan("/backup/git", "node-1")
     assert plan.zone == ""
     assert plan.at_minute == 23 * 60 + 30
+
+
+def test_an_update_changes_only_the_given_options():
+    old = Plan("/backup", "node-1", every_h=1, at_minute=5, zone="Asia/Tokyo", keep=USUAL)
+    new = PlanOptions(keep_monthly=36).updated(old, {"keep_monthly", "verify_every"})
+    assert new == replace(old, verify_days=7, keep={"hourly": 24, "daily": 30, "monthly": 36})
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "said"),
+    [
+        (USUAL, {"monthly": 36}, ["stop keeping 24 hourly, 30 daily"]),
+        (USUAL, USUAL | {"monthly": 36}, []),
+        (USUAL, {}, []),
+        ({}, USUAL, ["stop keeping all backups"]),
+    ],
+)
+def test_only_a_shorter_retention_is_announced(old, new, said):
+    assert list(dropped_retention(old, new)) == said

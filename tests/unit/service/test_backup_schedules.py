@@ -9,6 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
+from node.access.basis import BasisChanged
 from node.access.records import RecordRefused
 from node.catalog import restoration
 from node.catalog.backup_schedules import (
@@ -20,6 +21,7 @@ from node.catalog.backup_schedules import (
     Results,
     Run,
     Schedule,
+    basis_of_plan,
     due,
     folder_key,
 )
@@ -403,3 +405,16 @@ def test_incomplete_backups_are_not_repeated_until_they_displace_the_others(numb
     schedule = Schedule(BUCKET, 0, backup=Results(None, failed, INCOMPLETE_TRIES))
     hours = (hour for hour in range(1, 30) if due(schedule, MIDNIGHT_MS + hour * HOUR_MS))
     assert next(hours) == next_h
+
+
+@simulated
+async def test_a_plan_that_was_computed_from_an_outdated_one_is_refused():
+    longer = Plan(BUCKET.destination, keep={"monthly": 36})
+    async with Scheduled() as cluster:
+        backups = cluster[B].service.backups
+        await cluster.schedule(BUCKET)
+        with pytest.raises(BasisChanged):
+            await backups.set("operator", longer, "", basis=basis_of_plan(None))
+        await backups.set("operator", longer, "", basis=basis_of_plan(BUCKET))
+        await backups.refresh()
+        assert backups.current[BUCKET_KEY].plan == longer
