@@ -2,7 +2,7 @@
 
 from starlette.responses import Response
 
-from api.web import forms
+from api.web import forms, removals
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.records import ROLES
@@ -23,19 +23,15 @@ async def _change(req: PageRequest, fields: Fields) -> Response | None:
         else ("members", f"the group {record} and all its repositories")
     )
     if fields["do"] == "withdraw":
-        forms.confirm(
-            req,
-            fields,
-            f"Remove {name} from {record}",
-            f"{name} keeps any access from other groups and grants.",
-        )
+        title = f"Remove {name} from {record}"
+        message = f"{name} keeps any access from other groups and grants."
     elif (role := fields.get("role")) in ROLES:
-        forms.confirm(
-            req, fields, f"Give {name} the {role} role", f"The role applies to {scope}.", opens=True
-        )
+        title = f"Give {name} the {role} role"
+        message = f"The role applies to {scope}."
     else:
         raise NotDone("Not done: choose a role.")
-    await forms.edit(req, {part: {name: role}})
+    patch = {part: {name: role}}
+    await removals.edit(req, fields, lambda _: patch, title, message, opens=role is not None)
     await req.service.access.try_refresh()
     # The viewer may have lost access.
     if not req.may(Right.ADMIN, req.name.key if req.found else OwnerId(record)):

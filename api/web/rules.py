@@ -3,19 +3,22 @@ account or a group."""
 
 from typing import Any
 
+import msgspec
+
 from api.problems import shortened
-from api.web import forms
+from api.web import forms, removals
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import (
     CREDENTIAL_PREFIX,
-    EVERY_WRITER,
     NAME_LISTS,
     Protection,
+    Record,
     RepositoryRecord,
     protect_of,
 )
+from node.access.removals import Json, added_to
 from node.access.reporters import why_unknown
 from node.common.text.access_records import ANY_REPORTER
 
@@ -27,46 +30,61 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     the rule may replace a stricter one that was just added. Otherwise no token is needed, because
     the rule cannot widen access."""
     typed = fields.get("pattern", "").strip()
-    lists = {how: names for how in NAME_LISTS if (names := _names(fields.get(how, "")))}
-    rule: dict[str, Any] = dict(lists)
+    pattern = full_pattern(typed)
+    adds = fields.get("add") == "yes"
+    rule = _rule_in(fields)
+    try:
+        RepositoryRecord(protect={pattern: Protection(**rule)})
+    except ValueError as error:
+        raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
+
+    def patch_of(record: Record | None) -> Json:
+        present = protect_of(record).get(pattern)
+        has_statuses = "statuses" in rule or (adds and present and present.statuses)
+        if rule.keys() & {"bypass", "reporters", "strict"} and not has_statuses:
+            raise NotDone("Not done: enter the required statuses too.", at="statuses")
+        if adds and (present or (pattern in ALWAYS and req.found)):
+            return {"protect": {pattern: added_to(msgspec.to_builtins(present or {}), rule)}}
+        cleared = {"strict": False, "bypass": ()} if "statuses" in rule else {}
+        return {"protect": {pattern: cleared | rule}}
+
+    await req.service.access.try_refresh()  # a token may just have been created on another node
+    record = req.service.access.state.record(forms.record_of(req))
+    present = protect_of(record).get(pattern, Protection())
+    message = _described(patch_of(record)["protect"][pattern], present)
+    if req.found and "reporters" in rule:
+        _check_reporters(req, pattern, rule["reporters"])
+    scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
+    title = f"Set the rule for {typed}{scope}"
+    await removals.edit(req, fields, patch_of, title, message, opens=bool(rule))
+
+
+def _rule_in(fields: Fields) -> dict[str, Any]:
+    """Returns the settings that are filled in."""
+    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
+    rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
+    rule["strict"] = fields.get("strict") == "yes"
+    return {field: value for field, value in rule.items() if value}
+
+
+def _described(rule: Json, present: Protection) -> str:
     said = [
-        f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(names)}." for how, names in lists.items()
+        f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(rule[how])}."
+        for how in NAME_LISTS
+        if rule.get(how)
     ]
-    contexts = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
-    if contexts:
-        rule |= {
-            "statuses": contexts,
-            "strict": fields.get("strict") == "yes",
-            "bypass": lists.get("bypass", ()),
-        }
-        heading = "Required statuses (strict)" if rule["strict"] else "Required statuses"
-        said.append(f"{heading}: {', '.join(contexts)}.")
-        record = req.service.access.state.record(forms.record_of(req))
-        present = protect_of(record).get(full_pattern(typed), Protection())
-        if present.strict and not rule["strict"]:
-            said.append("The rule is no longer strict.")
-        if present.bypass and not rule["bypass"]:
-            said.append(f"It no longer exempts {', '.join(present.bypass)}.")
-        if lists.get("reporters", present.reporters) == EVERY_WRITER:
+    if rule.keys() & {"statuses", "strict"}:
+        is_strict = rule.get("strict", present.strict)
+        heading = "Required statuses (strict)" if is_strict else "Required statuses"
+        said.append(f"{heading}: {', '.join(rule.get('statuses', present.statuses))}.")
+        if "write" in rule.get("reporters", present.reporters):
             said.append(
                 f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs."
             )
-    elif lists.keys() & {"bypass", "reporters"} or fields.get("strict") == "yes":
-        raise NotDone("Not done: enter the required statuses too.", at="statuses")
-    try:
-        RepositoryRecord(protect={full_pattern(typed): Protection(**rule)})
-    except ValueError as error:
-        raise NotDone(f"Not done: {shortened(str(error), forms.MESSAGE_LENGTH_MAX)}.") from error
-    if req.found and "reporters" in lists:
-        await _check_reporters(req, full_pattern(typed), lists["reporters"])
-    if rule:
-        scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
-        forms.confirm(req, fields, f"Set the rule for {typed}{scope}", " ".join(said), opens=True)
-    await forms.edit(req, {"protect": {full_pattern(typed): rule}})
+    return " ".join(said)
 
 
-async def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str, ...]) -> None:
-    await req.service.access.try_refresh()  # the token may just have been created on another node
+def _check_reporters(req: PageRequest, pattern: str, reporters: tuple[str, ...]) -> None:
     record = req.service.access.state.named(forms.record_of(req))
     before = record.protect.get(pattern, Protection()).reporters
     reason = why_unknown(reporters, before, record.tokens, record.jobs)
@@ -89,14 +107,9 @@ async def _unprotect(req: PageRequest, fields: Fields) -> None:
         if pattern in ALWAYS and req.found
         else "Other rules still apply."
     )
-    forms.confirm(
-        req,
-        fields,
-        f"Remove the rule for {pattern.removeprefix('refs/heads/')}",
-        message,
-        opens=True,
-    )
-    await forms.edit(req, {"protect": {pattern: None}})
+    title = f"Remove the rule for {pattern.removeprefix('refs/heads/')}"
+    patch = {"protect": {pattern: None}}
+    await removals.edit(req, fields, lambda _: patch, title, message, opens=True)
 
 
 CHANGES: dict[str, forms.Change] = {"protect": _protect, "unprotect": _unprotect}

@@ -13,13 +13,14 @@ from itertools import islice
 import msgspec
 from starlette.responses import Response
 
-from api.web import account, forms, keys, mirrors, paging, roles, rules
+from api.web import account, forms, keys, mirrors, paging, removals, roles, rules
 from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.protect import rules_of
-from node.access.records import SYSTEM, RepositoryRecord
+from node.access.records import SYSTEM, Record, RepositoryRecord
+from node.access.removals import Json
 from node.access.roles import ACCOUNTS, Holder, roles_of
 from node.access.rules import Right
 from node.access.state import AccessState
@@ -99,7 +100,14 @@ async def _refuse(req: PageRequest, fields: Fields) -> None:
 
 
 async def _describe(req: PageRequest, fields: Fields) -> None:
-    await forms.edit(req, {"about": forms.about_in(fields)})
+    """Asks only before it replaces a description that the form has not shown."""
+    patch = {"about": forms.about_in(fields)}
+    await req.service.access.try_refresh()
+    present = req.service.access.state.named(forms.record_of(req)).about
+    if fields.get("shown", present) == present:
+        await forms.edit(req, patch)
+    else:
+        await removals.edit(req, fields, lambda _: patch, "Replace a newer description")
 
 
 async def _set_topics(req: PageRequest, fields: Fields) -> None:
@@ -112,7 +120,16 @@ async def _set_topics(req: PageRequest, fields: Fields) -> None:
             "and begins with no hyphen."
         )
         raise NotDone(message, at="topics") from None
-    await forms.edit(req, {"topics": topics})
+
+    def patch_of(record: Record | None) -> Json:
+        """Keeps what others have changed since the form was shown."""
+        present = record.topics if isinstance(record, RepositoryRecord) else ()
+        shown = fields["shown"].split() if "shown" in fields else present
+        own = [each for each in topics if each in present or each not in shown]
+        others = [each for each in present if each not in shown and each not in topics]
+        return {"topics": own + others}
+
+    await removals.edit(req, fields, patch_of, "Save the topics")
 
 
 async def _set_head(req: PageRequest, fields: Fields) -> None:
@@ -143,7 +160,7 @@ async def _rename(req: PageRequest, fields: Fields) -> None:
     if new.owner_id != old.owner_id:
         message += (
             f" The repository then belongs to {new.owner}, and loses its grants, tokens, "
-            "deploy keys and CI jobs."
+            "deploy keys, CI jobs, webhooks and push mirrors."
         )
     wiki = _following_wiki(req)
     if wiki:

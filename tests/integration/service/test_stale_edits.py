@@ -3,6 +3,7 @@ read and the write."""
 
 import asyncio
 import json
+import re
 
 import pytest
 
@@ -16,7 +17,7 @@ from node.protocol.model.names import RepositoryName
 from node.service.admin.access_edits import AccessEdits, TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
-from tests.support.in_process.site import site
+from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group, tokens
 from tests.support.values.ssh import public_line
@@ -88,6 +89,64 @@ async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
         await shell.run(f"repo protect {WEB} main --status ci")
         overtake({WEB: {"protect": None}})
         await shell.run(f"repo protect {WEB} main --no-status", code=3)
+
+
+def requiring(*statuses):
+    return {WEB: {"protect": {"HEAD": {"statuses": statuses, "strict": True}}}}
+
+
+async def test_a_command_keeps_or_names_what_a_second_admin_has_added(here, overtake, capsys):
+    async with terminal(here, capsys) as shell:
+        overtake(requiring("build"))
+        await shell.run(f"repo protect {WEB} HEAD --add --status lint")
+        assert (await now(here, WEB)).protect["HEAD"].statuses == ("build", "lint")
+
+        overtake(requiring("lint", "scan"))
+        said = await shell.run(f"repo protect {WEB} HEAD --status lint")
+        assert "stop requiring the status scan" in said.err
+
+        job = {"issuer": "corp", "sub": "web", "claims": {"a": "1"}, "may": "read"}
+        overtake({WEB: {"jobs": {"ci": job}}})
+        await shell.run(f"repo job {WEB} ci corp web --add --claim b=2")
+        stored = (await now(here, WEB)).jobs["ci"]
+        assert stored.claims == {"a": "1", "b": "2"}
+        assert stored.may == "read"
+
+        overtake({"qa": {"members": {"bob": "admin"}}})
+        assert "admin → read" in (await shell.run("group set qa bob read")).err
+
+
+async def test_a_form_keeps_or_names_what_a_second_admin_has_added(here, overtake):
+    root = await here.account("boss", admin=True)
+    page = f"/{WEB}/settings"
+    form = {"do": "protect", "pattern": "HEAD", "statuses": "lint"}
+
+    async def confirm(question):
+        hidden = re.findall(r'type="hidden" name="(\w+)" value="(.*?)"', question.body.decode())
+        return await root.post(page, dict(hidden, token=root.token))
+
+    overtake(requiring("build"))
+    await confirm(await root.post(page, form | {"add": "yes"}))
+    rule = (await now(here, WEB)).protect["HEAD"]
+    assert rule.statuses == ("build", "lint")
+    assert rule.strict
+
+    question = await root.post(page, form)
+    assert "stop requiring the status build" in words(question)
+    overtake(requiring("build", "scan"))
+    question = await confirm(question)
+    assert "stop requiring the status scan" in words(question)
+    assert (await now(here, WEB)).protect["HEAD"].statuses == ("build", "scan")
+    await confirm(question)
+    assert (await now(here, WEB)).protect["HEAD"].statuses == ("lint",)
+
+    overtake({WEB: {"topics": ["go"], "about": "Newer"}})
+    await root.post(page, {"do": "topics", "shown": "", "topics": "web"})
+    assert set((await now(here, WEB)).topics) == {"web", "go"}
+    question = await root.post(page, {"do": "topics", "shown": "web go", "topics": "web"})
+    assert "remove go from the topics" in words(question)
+    question = await root.post(page, {"do": "about", "shown": "", "about": "Mine"})
+    assert 'remove the description "Newer"' in words(question)
 
 
 async def test_an_import_and_a_conditional_patch_are_refused(here, overtake, capsys, tmp_path):
