@@ -14,6 +14,7 @@ from itertools import islice
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
+from node.access.removals import Review
 from node.backup.choice import number_at
 from node.backup.destination import Destination
 from node.backup.folder import Backup, Damaged, Folder, OnlyCopy
@@ -50,6 +51,7 @@ def restoring(
     new_name: str | None = None,
     trust_names: bool = False,
     accounts: bool = False,
+    review: Review = lambda _: None,
 ) -> Iterator[Report]:
     """Restores a backup, and yields the report. Everything is restored only if its ``check``
     passes.
@@ -80,7 +82,7 @@ def restoring(
         run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)
         with run.unreported:
             if accounts:
-                run.write_back(order)
+                run.write_back(order, review)
             else:
                 run.everything(order)
             yield run.report
@@ -219,7 +221,7 @@ class Run:
                         f"run: {command}"
                     )
 
-    def write_back(self, order: Order) -> None:
+    def write_back(self, order: Order, review: Review) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
         backup, rights = self._open(order)
         if not (order.trust_names or is_from(self._folder, backup, self._source)):
@@ -228,7 +230,7 @@ class Run:
                 "add --trust-names",
                 Exit.USAGE,
             )
-        self.report.rights = rights.write_back()
+        self.report.rights = rights.write_back(review)
         self._report_withheld(order.number, rights)
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found:

@@ -25,6 +25,7 @@ from node.access.basis import with_bases
 from node.access.hooks import PREFIX
 from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, SYSTEM, name_of
+from node.access.removals import Removal, Review, removed_by_all
 from node.access.ssh_keys import fingerprint_of_line
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord
@@ -268,11 +269,16 @@ class Rights:
         differing = (name for name in names if self._wanted.get(name, {}) != present.get(name, {}))
         return list(filter(self._has_saved_repository, differing))
 
-    def write_back(self) -> str:
+    def write_back(self, review: Review) -> str:
         """Replaces the cluster's accounts, groups, hooks and repository settings with the saved
         ones. Accounts, groups and hooks that only the cluster has stay, and so does the caller's
         access. Returns a summary."""
-        for rename in renames.renames_missing_from(self._present, self._saved):
+        pending = list(renames.renames_missing_from(self._present, self._saved))
+        # The rest is known only after the renames, and declining must leave everything unchanged.
+        if pending:
+            steps = [f"rename the {kind} {old} to {new}" for kind, old, new in pending]
+            review(map(Removal, [*steps, "overwrite accounts and rights with the saved ones"]))
+        for rename in pending:
             deque(renames.steps(self._source.url, *rename), maxlen=0)
             self._caller = get(self._source.url, "/whoami").body_as(WhoAmI)
         present = records(self._source.url)
@@ -303,6 +309,7 @@ class Rights:
             patch[account]["tokens"] = {
                 each: token for each, token in tokens.items() if each != label
             }
+        review(Removal(each.text, not pending) for each in removed_by_all(present, patch))
         for step, basis in with_bases(steps_of(patch, present), present):
             self._write(step, basis)
         said = [f"{len(patch)} records of accounts, groups, settings and hooks overwritten"]

@@ -7,8 +7,9 @@ import typer
 from node.backup import restoring
 from node.client.times import HELP, given_time
 from node.command.backup.destination import BackupFolder
-from node.command.options import NodeUrl
+from node.command.options import Confirm, NodeUrl, never_ask
 from node.command.output import Output
+from node.command.previews import review
 
 
 def restore(
@@ -58,6 +59,7 @@ def restore(
             ),
         ),
     ] = False,
+    confirm: Confirm = never_ask,
 ) -> dict[str, Any]:
     """Restore missing repositories from a backup. On a new cluster, also restore the accounts.
     Never overwrites a repository."""
@@ -71,6 +73,7 @@ def restore(
         new_name=as_,
         trust_names=trust_names,
         accounts=accounts,
+        review=lambda removals: review(removals, output, confirm),
     ) as report:
         result = report.as_json()
         output.result(result, report.text())

@@ -1,0 +1,52 @@
+"""A command says what it removes, and changes nothing if the user declines."""
+
+import io
+import sys
+
+from node.config import Issuer
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+
+DECLINED = {
+    "repo protect ada/web main --status lint": "stop requiring the status build",
+    "repo protect ada/web main --no-status": "stop requiring the status build",
+    "repo protect ada/web main --off": "remove the rule for main",
+    "repo job ada/web ci corp web --read": "stop requiring the claim env=live",
+    "repo job ada/web ci corp web --claim env=live": "let the read-only CI job ci write",
+    "repo edit ada/web --public": "let anyone read",
+    "repo edit ada/web --default-branch next": "stop protecting main",
+    "repo edit ada/web --no-outpost eu --accept-loss": "discard any pushes",
+    "repo rename ada/web root/web": "remove the CI job ci",
+    "repo trash --days 0": "for 9 days",
+    "user link ada corp B": "remove the login A",
+    "restore {saved} --accounts": "stop requiring the status build for main (ada/web)",
+    "backup prune {saved} --keep 1": "delete 1 backup: 1",
+}
+
+
+async def test_declined_edits_change_nothing(tmp_path, capsys, monkeypatch):
+    issuer = Issuer(name="corp", url="https://login.example.org", audience="gitquorum")
+    saved = tmp_path / "saved"
+    async with site(tmp_path, issuers=(issuer,)) as here, terminal(here, capsys) as shell:
+        await here.account("ada")
+        await here.create("ada/web", {"a": "a"}, about="The shop")
+        await shell.run(f"backup {saved}")
+        await shell.run(f"backup {saved}")
+        await shell.run("repo trash --days 9")
+
+        monkeypatch.setattr("node.command.options.run_by_script", lambda: False)
+        monkeypatch.setattr(sys, "stdin", io.StringIO("n\n" * len(DECLINED)))
+        for stream in (sys.stdin, sys.stdout, sys.stderr):
+            monkeypatch.setattr(stream, "isatty", lambda: True)
+        await shell.run("repo protect ada/web main --status build")
+        await shell.run("repo protect ada/web main --push admin")
+        await shell.run("repo job ada/web ci corp web --read --claim env=live")
+        await shell.run("user link ada corp A")
+
+        before = (await shell.run("access export")).out
+        for command, expected in DECLINED.items():
+            said = (await shell.run(command.format(saved=saved), code=1)).err
+            assert expected in said
+            assert "canceled" in said
+        assert (await shell.run("access export")).out == before
+        assert len(list(saved.glob("backups/*.json"))) == 2
