@@ -392,7 +392,7 @@ def test_repo_edit_changes_only_the_given_settings(node: AccessNode) -> None:
         {"public": True, "about": None, "archived": None},
         "develop",
     )
-    patches = [(each.path, json.loads(each.body)) for each in node.asked]
+    patches = [(each.path, json.loads(each.body)) for each in node.asked if each.body]
     assert patches == [
         ("/repos/alice/project", {"head": "refs/heads/develop"}),
         ("/access", {"alice/project": {"public": True}}),
@@ -486,7 +486,8 @@ def test_overlapping_protection_rules_are_reported(
     protect.protect(
         node.url, "alice/project", pattern, output, push=(), force=() if off else ["write"], off=off
     )
-    assert [line.partition(";")[0] for line in output.said] == said
+    warnings = [line for line in output.said if not line.startswith("This will:")]
+    assert [line.partition(";")[0] for line in warnings] == said
 
 
 # ---------------------------------------------------------------- the access log
