@@ -63,14 +63,9 @@ class VoterLost(Exception):
     def __init__(self, node: NodeId, txn: TxnId) -> None:
         super().__init__(f"{node}, which stores this repository, stopped answering")
         self.txn = txn
-        self.repeated = False
-        """Whether a second voter may have acted too, in a transaction of its own."""
 
     def for_push(self, url: str) -> str:
-        if self.repeated:
-            advice = "another copy of this push may commit even if it is aborted, so fetch"
-        else:
-            advice = f"see {url}/transactions/{self.txn}, or fetch"
+        advice = f"see {url}/transactions/{self.txn}, or fetch"
         return f"outcome unknown, transaction {self.txn}; {advice} ({self})"
 
 

@@ -3,11 +3,12 @@ terminal, but only the second should prompt."""
 
 import os
 import re
+from itertools import takewhile
 from pathlib import Path
 
 _SHELLS = ("sh", "bash", "dash", "ksh", "zsh")
 _INTERPRETER = re.compile(r"(python|perl|ruby|node)[\d.]*")
-_WRAPPERS = ("sudo", "timeout", "time", "flock")
+_WRAPPERS = ("sudo", "timeout", "time", "flock", "find", "xargs")
 
 
 def run_by_script() -> bool:
@@ -15,12 +16,25 @@ def run_by_script() -> bool:
     try:
         child = os.getpid()
         parent = os.getppid()
-        while _command_of(parent)[0] in _WRAPPERS:
+        while _is_wrapper(parent):
             child = parent
             parent = _parent_of(parent)
         return _has_no_job_control(parent, child) and _is_script(parent)
     except OSError:
         return False
+
+
+def _is_wrapper(process: int) -> bool:
+    """``sh -c`` counts too, because that is how many languages run a command line."""
+    program, *arguments = _command_of(process)
+    if program in _SHELLS and _has_command_line(arguments):
+        return os.getpgid(process) != process
+    return program in _WRAPPERS
+
+
+def _has_command_line(arguments: list[str]) -> bool:
+    """A ``-c`` after the name of a script is that script's option."""
+    return "-c" in takewhile(lambda each: each.startswith("-"), arguments)
 
 
 def _has_no_job_control(parent: int, child: int) -> bool:
@@ -39,8 +53,8 @@ def _is_script(process: int) -> bool:
     if _INTERPRETER.fullmatch(program):
         # A program that opens a terminal for the command means to answer its prompts.
         return os.path.samefile(f"/proc/{process}/fd/0", "/proc/self/fd/0")
-    runs_a_file = "-c" not in arguments and any(not each.startswith("-") for each in arguments)
-    return program in _SHELLS and runs_a_file
+    has_operand = any(not each.startswith("-") for each in arguments)
+    return program in _SHELLS and has_operand and not _has_command_line(arguments)
 
 
 def _command_of(process: int) -> list[str]:

@@ -79,6 +79,9 @@ class PlanOptions:
     def updated(self, present: Plan, given: Container[str]) -> Plan:
         """Changes only the options that were ``given``. Raises ``CommandError``."""
         new = self.plan(present.destination, present.node)
+        if self._counts() and not present.keep:
+            advice = "to keep fewer, omit --update, and give all options"
+            raise CommandError(f"the schedule already keeps all backups; {advice}", Exit.USAGE)
         plan = replace(present, keep={} if self.keep_all else {**present.keep, **self._counts()})
         if "every" in given:
             plan = replace(plan, every_h=new.every_h)

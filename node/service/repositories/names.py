@@ -179,8 +179,12 @@ class NameService:
                 raise _SearchOutdated
             return reserve(access)
 
-        for _ in range(SEARCHES_MAX):
+        if key is not None and name.key in self._catalog.lists.entries:
+            await self._catalog.refresh()
+        for attempt in range(SEARCHES_MAX):
             searched = _last_holder(self._catalog.lists, name)
+            if attempt and not self._catalog.lists.holder(name.key):
+                await self._writes.require_whole_history(RepositoryName.parse(searched[0]))
             done = await self._done_before(ChangeKind.CREATE, name, key)
             if done:
                 return done
@@ -282,6 +286,7 @@ class NameService:
         Moves it to the trash if the trash is enabled and ``permanent`` is false."""
         admit = partial(self._access.require, by, Right.ADMIN, name)
         who = await admit()
+        version_on_arrival = self._catalog.version
         actor = who.name
         now = await self._env.clock.refreshed()
 
@@ -312,6 +317,10 @@ class NameService:
             done = await self._done_before(ChangeKind.DELETE, requested_name(name), key)
             if done:
                 return done
+            if unused:
+                await self._writes.require_history(ACCESS_REPOSITORY, since=version_on_arrival)
+                if await self._writes.done_before(ChangeKind.UPDATE, ACCESS_REPOSITORY, unused.key):
+                    raise _already_deleted(name)
             await self._check_exists(name)
             return await self._decided(name.key, who, edit, admit, unused)
 
@@ -552,9 +561,7 @@ class NameService:
                 return done
             # This node has no copy of the repository's history.
             if listing.last and listing.last.key == key:
-                raise RepositoryAbsent(
-                    f"{name} was already deleted by a request with this idempotency key"
-                )
+                raise _already_deleted(name)
             repository = RepoId(listing.follows)
         return None
 
@@ -568,6 +575,10 @@ class NameService:
             reason=error.sentence,
             sent=False,
         )
+
+
+def _already_deleted(name: RepositoryName) -> RepositoryAbsent:
+    return RepositoryAbsent(f"{name} was already deleted by a request with this idempotency key")
 
 
 def _last_holder(lists: Lists, name: RepositoryName) -> _Holder:

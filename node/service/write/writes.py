@@ -64,6 +64,11 @@ LOAD_S = 0.1
 STALE_POLL_S = 1.0
 """How long to wait for silent peers to confirm that a large push is based on outdated refs."""
 
+_UNSEARCHABLE = (
+    "this node lacks the history that shows whether the idempotency key has just been used; "
+    "try again"
+)
+
 
 class Writes:
     """Submits one node's writes."""
@@ -249,7 +254,8 @@ class Writes:
         async def search_and_write() -> Outcome:
             searched_to = None
             if key is not None:
-                searched_to = (await self._replicas.get(name.key)).register.position.version
+                searched_to = await self._version(name)
+                await self.require_history(name, since=version_on_arrival)
                 done = await self.done_before(kind, name, key)
                 if done is not None:
                     return done
@@ -272,6 +278,7 @@ class Writes:
 
         try:
             self._replicas.check()
+            version_on_arrival = 0 if key is None else await self._version(name)
             return await with_current_search(search_and_write)
         except (Busy, AccessRefused):
             raise
@@ -285,8 +292,26 @@ class Writes:
     async def catch_up(self, name: RepositoryName) -> None:
         """Brings this node's history up to date, if it is a voter. Raises ``ReadUnavailable``."""
         if (await self._replicas.get(name.key)).votes:
+            before = await self._version(name)
             with suppress(RepositoryAbsent):
                 await self._reads.read(name, Consistency.LINEARIZABLE)
+            await self.require_history(name, since=before)
+
+    async def require_history(self, name: RepositoryName, *, since: int) -> None:
+        """Raises ``ReadUnavailable`` if a snapshot has skipped a version after ``since``.
+        Another copy of a request may be in that version (D6)."""
+        skipped = await self._storage.journal.skipped(name.key)
+        if skipped and skipped[-1] > since:
+            raise ReadUnavailable(_UNSEARCHABLE)
+
+    async def require_whole_history(self, name: RepositoryName) -> None:
+        """Raises ``ReadUnavailable`` unless this node is a voter, and has skipped no version."""
+        if not (await self._replicas.get(name.key)).votes:
+            raise ReadUnavailable(_UNSEARCHABLE)
+        await self.require_history(name, since=0)
+
+    async def _version(self, name: RepositoryName) -> int:
+        return (await self._replicas.get(name.key)).register.position.version
 
     async def done_before(self, kind: ChangeKind, name: RepositoryName, key: str) -> Outcome | None:
         """If the ``Idempotency-Key`` was used before, returns the original outcome, even if another

@@ -70,7 +70,7 @@ def test_a_script_on_a_real_terminal_is_not_prompted(home, monkeypatch, in_scrip
     assert (home.folder / "node-1/data/ada/web.git").exists() != in_script
 
 
-@pytest.mark.parametrize("launcher", ["python", "timeout"])
+@pytest.mark.parametrize("launcher", ["python", "command line", "timeout"])
 def test_a_python_script_and_a_wrapped_command_count_as_scripts(tmp_path, monkeypatch, launcher):
     monkeypatch.delenv("MAKELEVEL", raising=False)
     probe = [sys.executable, "-c", "from node.command.scripts import *; assert run_by_script()"]
@@ -78,9 +78,13 @@ def test_a_python_script_and_a_wrapped_command_count_as_scripts(tmp_path, monkey
     if launcher == "python":
         script.write_text(f"import subprocess; subprocess.check_call({probe})")
         command = [sys.executable, script]
+    elif launcher == "command line":
+        line = f"{shlex.join(probe)}; exit $?"
+        script.write_text(f"import os; assert os.system({line!r}) == 0")
+        command = [sys.executable, script]
     else:
         script.write_text(f"timeout 100 {shlex.join(probe)}\nexit $?\n")
-        command = ["setsid", "--wait", "--ctty", "sh", script]
+        command = ["setsid", "--wait", "--ctty", "sh", script, "-c", "its own option"]
     keyboard, terminal = os.openpty()
     with open(keyboard), open(terminal) as tty:
         assert subprocess.call(command, stdin=tty, timeout=120) == 0

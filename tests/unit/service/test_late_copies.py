@@ -4,9 +4,11 @@ import asyncio
 
 import pytest
 
+from node.maintenance.repair.backfill import Backfill
 from node.ports.errors import AccessRefused, RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Delegate
+from node.protocol.recovery import snapshot
 from node.replica.host import ReplicaHost
 from node.service.admin.lists import ListWriter
 from node.service.cluster import delegated
@@ -94,3 +96,56 @@ async def test_a_voter_does_not_take_a_late_duplicate_of_a_request_that_it_has_r
         reply = await cluster[voter].runtime.serving.on_question(sender, message)
         assert reply.outcome.kind is OutcomeKind.UNKNOWN
         assert await cluster.main(cluster.first) == 1
+
+
+@pytest.mark.parametrize("operation", ["create", "delete"])
+@simulated
+async def test_a_copy_is_dropped_if_its_node_was_replaced_while_it_stalled(monkeypatch, operation):
+    async with Placed(trash_days=7) as cluster:
+        other = Client(cluster, cluster.first)
+        if operation == "create":
+            committed(await other.delete(NAME.key, permanent=True))
+        cluster[cluster.leaver].runtime.cluster.locator.pins[NAME.key] += 1
+        stall = Stall()
+        stall.before(monkeypatch, ListWriter, "change")
+        send = getattr(Client(cluster, cluster.leaver), operation)
+        late = asyncio.create_task(send(NAME.key, key="once"))
+        await stall.wait()
+        await hand_over(cluster)
+        await asyncio.sleep(1)
+
+        committed(await getattr(other, operation)(NAME.key, key="once"))
+        undo = other.delete if operation == "create" else other.undelete
+        committed(await undo(NAME.key))
+        await asyncio.sleep(1)
+        stall.resume.set()
+
+        assert (await late).kind in (OutcomeKind.ABORTED, OutcomeKind.REJECTED)
+        assert other.lists.is_live(other.lists.id_of(NAME.key)) == (operation == "delete")
+
+
+@simulated
+async def test_a_copy_is_dropped_if_a_snapshot_has_skipped_the_other_copy(monkeypatch):
+    monkeypatch.setattr(snapshot, "FAR", 0)
+    monkeypatch.setattr(Backfill, "run", lambda _: asyncio.sleep(3600))
+    async with InProcessCluster() as cluster:
+        other = Client(cluster, B)
+        committed(await other.create(APP))
+        await asyncio.sleep(1)
+        stall = Stall()
+        stall.before(monkeypatch, Writes, "submit")
+        late = asyncio.create_task(Client(cluster, A).delete(APP, key="once"))
+        await stall.wait()
+
+        cluster.network.cut |= {frozenset((A, node)) for node in cluster.nodes}
+        committed(await other.delete(APP, key="once"))
+        committed(await other.create(APP))
+        committed(await other.push(APP, 1))
+        await asyncio.sleep(10)
+        cluster.network.cut.clear()
+        await asyncio.sleep(10)
+        assert await cluster[A].journal.skipped(APP)
+        stall.resume.set()
+
+        assert (await late).kind is OutcomeKind.ABORTED
+        assert await other.main(APP) == 1

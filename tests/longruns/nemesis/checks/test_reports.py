@@ -51,6 +51,10 @@ FALSE = {
     "a success before its write": ([report("c", 0)], "abc"),
     "a refusal that was written": ([report("a", 3, Told.REFUSED)], "aba"),
     "a stale listing": ([report("a", 3, Told.LISTED)], "ab"),
+    "a push that git sent once, and that came back": (
+        [report("c", 3, posts=REPEATED[-1:]), report("b", 4)],
+        "abcbc",
+    ),
     "a push that wrote twice": (
         [report("c", 3, seconds=5, posts=REPEATED), report("b", 4)],
         "abcbc",
