@@ -11,7 +11,7 @@ from their records and never searched for.
 A state never changes, so a reader can keep using an old state while the node switches to a new one.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from datetime import datetime
 from heapq import merge
@@ -71,8 +71,9 @@ _UNREADABLE = RepositoryRecord(archived=True)
 The rules are unknown, so the repository is private and refuses pushes."""
 _CREDENTIALS = (Term.TOKEN, Term.TOKEN_ENTRY, Term.KEY, Term.SUBJECT)
 
-_decoded = LruCache[tuple[RefName, bytes], Stored](CACHED_BYTES_MAX)
-"""Shared by all states, so that a new version need not decode the unchanged records again."""
+_decoded = LruCache[RefName, Stored](CACHED_BYTES_MAX)
+"""Shared by all states, so that a new version need not decode the unchanged records again.
+It keeps only one version of a tag, because each job token makes a new version of its holder."""
 
 
 class HeldToken(NamedTuple):
@@ -161,15 +162,20 @@ class AccessState:
         if not rights:
             return replace(self, lists=lists)
         terms = term_changes({tag: self.blobs.get(tag) for tag in rights}, rights)
+        for tag, blob in rights.items():
+            if blob is None:
+                _decoded.discard(tag)
         return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists)
 
     def followed_by(
-        self, blobs: Blobs, index: FrozenIndex, changed: Iterable[RefName]
+        self, blobs: Blobs, index: FrozenIndex, changed: Collection[RefName]
     ) -> "AccessState":
         """Returns the records of a later version, in which only the ``changed`` tags differ.
         The other tags stay cached."""
         later = AccessState(blobs, index)
         later._caches.stored = self._caches.stored.without(changed)
+        for tag in changed:
+            _decoded.discard(tag)
         return later
 
     # ------------------------------------------------------------ tags and terms
@@ -184,9 +190,7 @@ class AccessState:
             caches.absent.put(tag, True, 1 + len(tag) // ENTRY_BYTES)
             return None
         size = ENTRY_BYTES + len(blob)
-        stored = _decoded.get((tag, blob))
-        if stored is None:
-            stored = _decoded.put((tag, blob), Stored(tag, blob), size)
+        stored = _decoded.put(tag, _decode(tag, blob), size)
         return caches.stored.put(tag, stored, size)
 
     def value(self, tag: RefName) -> Record | None:
@@ -507,9 +511,13 @@ def _terms_of(blobs: Mapping[RefName, bytes | None]) -> set[str]:
     terms: set[str] = set()
     for tag, blob in blobs.items():
         if blob is not None:
-            stored = _decoded.get((tag, blob)) or Stored(tag, blob)
-            terms.update(stored.terms)
+            terms.update(_decode(tag, blob).terms)
     return terms
+
+
+def _decode(tag: RefName, blob: bytes) -> Stored:
+    stored = _decoded.get(tag)
+    return stored if stored is not None and stored.blob == blob else Stored(tag, blob)
 
 
 class StoredBlobs:

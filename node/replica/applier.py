@@ -124,7 +124,8 @@ class Applier:
         """The number of consecutive failures to write out a change."""
         self._gave_up = False
         self._loaded = loaded.register
-        """The value at the end of the gap."""
+        """The value at the end of the gap. Without a gap it follows ``disk_register``, because an
+        old value of ``gitquorum/access`` keeps every later change in memory (N7)."""
         self._syncer = Syncer(storage, alarms, self._repository, self, self._waiters, tasks)
         self.want(0)
 
@@ -508,6 +509,8 @@ class Applier:
             self._waiting.popleft()
         self.disk_register = after
         self.disk_version = after.position.version
+        if not self._gap:
+            self._loaded = after
 
     # ------------------------------------------------------------ for the syncer
 
