@@ -19,6 +19,7 @@ from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
+from node.service.routing import to_first_voter
 from node.workers.objects.shapes import Json, timestamp
 from node.workers.revisions import FULL_ID
 
@@ -61,7 +62,9 @@ async def create(req: ApiRequest) -> Response:
         req.login,
         rights=rights,
     )
-    outcome, status = await req.service.metadata.write(name, statuses.adding(status), by=req.by)
+    outcome, status = await req.service.metadata.write(
+        name, statuses.adding(status), by=req.by, elsewhere=to_first_voter(name.key)
+    )
     require_committed(req, outcome)
     req.headers["location"] = f"{req.api_url}/statuses/{commit}"
     return req.answer(_with_creator(req, status), 201)

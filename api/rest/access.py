@@ -62,6 +62,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.routing import to_first_voter
 
 Account = Annotated[
     str | None, Query(max_length=64, description="Show only changes made by or to this account.")
@@ -391,7 +392,8 @@ class AccessRoutes:
             default_lifetime=wish.days is msgspec.UNSET,
             basis=_basis(if_match),
         )
-        made = await self._service.edits.create_token(by(request), asked)
+        elsewhere = to_first_voter(ACCESS_REPOSITORY.key)
+        made = await self._service.edits.create_token(by(request), asked, elsewhere)
         note(request, made.outcome)
         refused = not_committed(made.outcome)
         if refused:

@@ -234,6 +234,17 @@ class NodeRouting:
             return False
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 
+    def first_healthy_peer(self, repository: RepoId) -> NodeId | None:
+        """Returns the first healthy voter, unless that is this node."""
+        replica = self._replicas.peek(repository)
+        me = self._env.config.me
+        voters = replica.voters.nodes if replica else ()
+        healthy = self._degradation.better(Cause.BEHIND, voters)
+        if me in voters or not healthy:
+            healthy.append(me)
+        first = self._locator.first(repository, healthy)
+        return None if first == me else first
+
     async def voters(self, repository: RepoId, *, write: bool) -> AsyncGenerator[NodeId, None]:
         """Yields the nodes to try, best first. These are the voters and, for a read, the read
         replicas. The caller takes the next node only after a failure. To avoid competing claims,
@@ -462,6 +473,18 @@ def require_first(repository: RepoId) -> None:
         return
     if request.routing.defers(repository):
         raise Elsewhere(repository)
+
+
+def to_first_voter(repository: RepoId) -> Elsewhere | None:
+    """Returns what to raise so that the first voter serves this write, or ``None`` if it must be
+    served here. If that voter does not accept the request, the handler runs again on this node."""
+    request = current()
+    if request is None or request.stays or request.via is not None:
+        return None
+    first = request.routing.first_healthy_peer(repository)
+    if first is None:
+        return None
+    return Elsewhere(repository, stand_ins=[first], unchecked=not request.pinned)
 
 
 def require_node(repository: RepoId, node: NodeId) -> None:

@@ -10,7 +10,7 @@ from contextlib import AsyncExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from math import inf
-from typing import TypeVar
+from typing import NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
 import structlog
@@ -64,6 +64,8 @@ from node.service.access.authorizer import Access, undecided
 from node.service.admin.lists import ListWriter
 from node.service.admin.notes import with_notes
 from node.service.read.reads import Consistency, Reads
+from node.service.routing import Elsewhere
+from node.service.write.races import Races
 from node.service.write.writes import Writes
 
 TRIES = 20
@@ -117,6 +119,11 @@ class Edited:
     """The basis of the patch, before it was applied (``access/basis.py``)."""
 
 
+class _WaitingToken(NamedTuple):
+    wish: TokenRequest
+    elsewhere: Elsewhere | None
+
+
 class AccessEdits:
     """Authorizes, validates and writes the access edits that arrive at this node."""
 
@@ -144,6 +151,7 @@ class AccessEdits:
         self._waiting_tokens: Counter[str] = Counter()
         self._token_writes: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._combiner = Combiner(self._create_waiting, PURGED_MAX, tasks)
+        self._races = Races()
         self._on_removal: list[Callable[[str], None]] = []
 
     def subscribe_to_removals(self, removed: Callable[[str], None]) -> None:
@@ -259,34 +267,39 @@ class AccessEdits:
         result.outcome = outcome and with_notes(outcome, notes)
         return result
 
-    async def create_token(self, by: Credential, wish: TokenRequest) -> NewToken:
+    async def create_token(
+        self, by: Credential, wish: TokenRequest, elsewhere: Elsewhere | None = None
+    ) -> NewToken:
         """Creates a token. Waiting requests with the same credential and holder share one write,
-        unless they rotate a token. Raises the same errors as ``edit``, and also ``TokenExists``."""
+        unless they rotate a token. Raises the same errors as ``edit``, and also ``TokenExists``.
+        If other nodes keep changing the record, raises ``elsewhere`` instead of writing."""
         return await self._under_present_names(
-            by, [wish.holder], lambda names: self._create_token(by, names[0], wish)
+            by, [wish.holder], lambda names: self._create_token(by, names[0], wish, elsewhere)
         )
 
-    async def _create_token(self, by: Credential, name: str, wish: TokenRequest) -> NewToken:
+    async def _create_token(
+        self, by: Credential, name: str, wish: TokenRequest, elsewhere: Elsewhere | None
+    ) -> NewToken:
         holder = check_name(name)
-        wish = replace(wish, holder=holder)
+        waiting = _WaitingToken(replace(wish, holder=holder), elsewhere)
         if wish.rotate:
-            (made,) = await self._create_tokens(by, holder, [wish])
+            (made,) = await self._create_tokens(by, holder, [waiting])
             if isinstance(made, Exception):
                 raise made
             return made
         client = await self._client(by, {holder: Right.ADMIN})
         with _counted(self._waiting_tokens, client, WAITING_TOKENS_MAX, "requests for tokens"):
-            return await self._combiner.submit((by, holder, client), wish)
+            return await self._combiner.submit((by, holder, client), waiting)
 
     async def _create_waiting(
-        self, key: _TokenQueue, wishes: Sequence[TokenRequest]
+        self, key: _TokenQueue, wishes: Sequence[_WaitingToken]
     ) -> list[NewToken | Exception]:
         by, holder, client = key
         async with self._token_writes.setdefault(client, asyncio.Semaphore(TOKEN_WRITES_MAX)):
             return await self._create_tokens(by, holder, wishes)
 
     async def _create_tokens(
-        self, by: Credential, holder: Name, wishes: Sequence[TokenRequest]
+        self, by: Credential, holder: Name, wishes: Sequence[_WaitingToken]
     ) -> list[NewToken | Exception]:
         made = [new_secret(secrets.token_bytes(RANDOM_BYTES)) for _ in wishes]
         results: dict[int, Token | Exception] = {}
@@ -297,7 +310,10 @@ class AccessEdits:
             now = time.earliest
             new: dict[str, Token] = {}
             patches: dict[int, Patch] = {}
-            for number, wish in enumerate(wishes):
+            for number, (wish, elsewhere) in enumerate(wishes):
+                if elsewhere and self._races.keeps_losing(holder):
+                    results[number] = elsewhere
+                    continue
                 old = new.get(wish.name) or tokens.get(wish.name)
                 try:
                     require_basis(access, {holder: {"tokens": {wish.name: {}}}}, wish.basis)
@@ -333,7 +349,7 @@ class AccessEdits:
             if isinstance(token, Exception):
                 return token
             assert outcome is not None, "a new secret is always a change"
-            return NewToken(made[number], f"{holder}/{wishes[number].name}", token, outcome)
+            return NewToken(made[number], f"{holder}/{wishes[number].wish.name}", token, outcome)
 
         outcome = await self.change(by, {holder: Right.ADMIN}, wished)
         return [result_of(number) for number in range(len(wishes))]
@@ -525,6 +541,8 @@ class AccessEdits:
                         for subscriber in self._on_removal:
                             subscriber(name)
                 return outcome
+            for name in changed:
+                self._races.on_lost(name)
         raise Busy("other requests keep changing the same access records; try again")
 
     async def _write(

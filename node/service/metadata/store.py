@@ -1,22 +1,24 @@
 """Writes a repository's metadata refs.
 
 A write is an ordinary change that moves a ref by compare-and-set, so a committed write is as
-durable as a push. Queued writes with the same credential share one request and one pack. If another
-node moves the ref first, the write is rebuilt. Branch protection and ``pre_receive`` apply only to
-a tag that the write creates.
+durable as a push. Queued writes with the same credential share one request and one pack. Those with
+different credentials take turns on each ref, so that a request in history has one actor. If another
+node moves the ref first, the write is rebuilt, or forwarded (``write/races.py``). Branch protection
+and ``pre_receive`` apply only to a tag that the write creates.
 """
 
 import asyncio
 import random
 from collections import defaultdict
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple
 
 from node.access.rules import Credential, Right
+from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -38,13 +40,17 @@ from node.service.metadata.edits import Applied, Attempt, Edit, NewTag, Value
 from node.service.metadata.loader import Loader
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
+from node.service.routing import Elsewhere
 from node.service.write.command import Command
 from node.service.write.quotas import QuotaService
+from node.service.write.races import Races
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
 BATCH_MAX = 64
 WAITING_MAX = 512
+BATCHES_MAX = 2048
+"""How many batches may wait for their turns. Half of them may wait for the same ref."""
 PAUSE_S = 0.01
 """The maximum pause before retrying after a conflict with another node."""
 
@@ -102,6 +108,15 @@ class MetadataStore:
         self._quotas = quotas
         self._queues = defaultdict[tuple[RepoId, Credential, bool], _Queue](_Queue)
         """Releases have their own queue, so that statuses never wait for ``pre_receive``."""
+        self._ref_turns = ConcurrencyLimiter(
+            "writes",
+            at_once=BATCHES_MAX * BATCH_MAX,
+            at_once_each=1,
+            waiting=BATCHES_MAX,
+            wait_s=env.config.timing.limit_s,
+            each="group of statuses or releases",
+        )
+        self._races = Races()
         self.loader = Loader(storage, contents)
 
     def check_level(self) -> None:
@@ -122,10 +137,16 @@ class MetadataStore:
             raise write.result
 
     async def write(
-        self, name: RepositoryName, edit: Edit[Value], *, by: Credential
+        self,
+        name: RepositoryName,
+        edit: Edit[Value],
+        *,
+        by: Credential,
+        elsewhere: Elsewhere | None = None,
     ) -> tuple[Outcome, Value]:
-        """Applies the edit to this node's newest copy.
-        The outcome is REJECTED only if the edit's tag is refused."""
+        """Applies the edit to this node's newest copy. The outcome is REJECTED only if the edit's
+        tag is refused. If other nodes keep moving the ref, raises ``elsewhere`` instead of
+        writing."""
         self.check_level()
         key = name.key, by, edit.ref == RELEASES_REF
         queue = self._queues[key]
@@ -137,18 +158,23 @@ class MetadataStore:
                 "try again later"
             )
         queue.writes.append(write)
-        give_up_at = clock.now() + self._env.config.timing.limit_s
+        began_at = clock.now()
         try:
             while write.result is None:
                 async with queue.turn:
-                    if write.result is None and clock.now() > give_up_at:
+                    if write.result is not None:
+                        break
+                    if clock.now() - began_at > self._env.config.timing.limit_s:
                         waited = (
                             f"waited {self._env.config.timing.limit_s:g} s for other "
                             "statuses and releases"
                         )
                         raise Busy(f"{waited}; nothing was written, try again")
-                    if write.result is None:
-                        await self._write_batch(name, by, queue.batch())
+                    batch = queue.batch()
+                    async with self._turns_on_refs(name.key, batch, began_at):
+                        if elsewhere and self._races.keeps_losing((name.key, edit.ref)):
+                            raise elsewhere
+                        await self._write_batch(name, by, batch)
         finally:
             queue.writes.remove(write)
             if not queue.writes:
@@ -157,6 +183,19 @@ class MetadataStore:
             raise write.result
         assert isinstance(write.applied, Applied)
         return write.result, write.applied.value
+
+    @asynccontextmanager
+    async def _turns_on_refs(
+        self, repository: RepoId, batch: Sequence[_Write], began_at: float
+    ) -> AsyncIterator[None]:
+        """Takes the turns in a fixed order, which prevents deadlocks.
+        A write with a tag takes none, because others would wait for its ``pre_receive``."""
+        async with AsyncExitStack() as turns:
+            for ref in sorted({write.edit.ref for write in batch if not write.edit.tag}):
+                waited_s = self._env.clock.now() - began_at
+                turn = self._ref_turns.turn(RepoId(f"{repository} {ref}"), waited_s=waited_s)
+                await turns.enter_async_context(turn)
+            yield
 
     async def _write_batch(
         self, name: RepositoryName, by: Credential, batch: Sequence[_Write]
@@ -194,6 +233,8 @@ class MetadataStore:
                     outcome = await self._push(name, register, built, tag)
                 else:
                     outcome = await self._submit(name, by, register, txn, built)
+                    for ref, _ in outcome.rejections:
+                        self._races.on_lost((name.key, ref))
                     outcome = None if outcome.kind is OutcomeKind.REJECTED else outcome
         except Exception as error:
             for write in batch:
