@@ -19,9 +19,8 @@ TIMEOUT_S = 75
 class Failed(Exception):
     """A request was refused or got no answer. A write may still have taken effect."""
 
-    def __init__(self, message, status=None):
+    def __init__(self, message):
         super().__init__(" ".join(message.split())[:400])
-        self.status = status
 
 
 @dataclass(frozen=True)
@@ -45,7 +44,7 @@ class Client:
         except (OSError, HTTPException) as error:
             raise Failed(f"{method} {url}{path}: {error!r}") from error
         if answer.status not in (200, 201):
-            raise Failed(f"{method} {url}{path}: {answer.status} {text}", answer.status)
+            raise Failed(f"{method} {url}{path}: {answer.status} {text}")
         return json.loads(text)
 
     def git(self, folder, *arguments, stdin=""):

@@ -23,6 +23,8 @@ from tests.support.farm.project import MAIN, Project
 JOBS_PER_S = 1.2
 """About 100,000 jobs a day."""
 JOBS_PER_PUSH = 5
+TOKEN_MINUTES = 15
+PATIENCE_S = 180
 RUNNERS = 16
 PAGE = 100
 
@@ -55,10 +57,13 @@ class Job:
 
 
 class Farm:
-    def __init__(self, client, folder, *, owner="farm", repositories=4, seed=1, token_minutes=15):
+    def __init__(
+        self, client, folder, *, owner="farm", repositories=4, seed=1, token_minutes=TOKEN_MINUTES
+    ):
         """``client`` has the token of a cluster admin. ``folder`` is for the working copies."""
         folder.mkdir(parents=True, exist_ok=True)
         self.client = client
+        self.token_minutes = token_minutes
         self.jobs = []
         """The jobs that have ended."""
         self.projects = [
@@ -68,7 +73,6 @@ class Farm:
         self._folder = folder
         self._owner = owner
         self._seed = seed
-        self._token_minutes = token_minutes
         self._numbers = count(1)
         self._wrong_answers = []
 
@@ -111,6 +115,16 @@ class Farm:
                 pacer.result()
         for each in started:
             each.result()
+
+    def await_jobs(self, wanted, project=None):
+        """Waits until this many jobs have begun and passed."""
+        began_at = time.monotonic()
+        while True:
+            new = [job for job in self.jobs.copy() if job.began_at > began_at]
+            if sum(job.ok and project in (None, job.project) for job in new) >= wanted:
+                return
+            assert time.monotonic() < began_at + PATIENCE_S, f"too few jobs pass: {new[-3:]}"
+            time.sleep(0.2)
 
     def summary(self):
         passed = sum(job.ok for job in self.jobs)
@@ -186,7 +200,7 @@ class Farm:
     def _create_token(self, url, job):
         # A failed request may have taken its name.
         name = f"job-{job.number}-{len(job.failures)}"
-        wish = {"for": job.project.name, "name": name, "minutes": self._token_minutes}
+        wish = {"for": job.project.name, "name": name, "minutes": self.token_minutes}
         job.token = self.client.call(url, "POST", "/tokens", wish)["token"]
         job.token_name = name
 

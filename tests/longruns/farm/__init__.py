@@ -1,0 +1,1 @@
+"""Three nodes serve a build farm for a long time, while an operator does routine work."""
