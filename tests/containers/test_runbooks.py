@@ -11,6 +11,7 @@ import pytest
 from tests.containers.deploy_page import LAPTOP, Reader, as_user, blocks
 from tests.containers.engine import Engine
 from tests.containers.hosts import booted
+from tests.containers.laptop_farm import optional_laptop_farm
 from tests.support.cluster.deployed_hosts import (
     REPOSITORY,
     SERVERS,
@@ -86,9 +87,10 @@ def operator(engine: Engine, installed_image: str) -> Iterator[Operator]:
 
 def test_a_dead_machine_is_replaced_under_its_name_and_port(operator: Operator) -> None:
     operator.found()
-    operator.hosts["git3"].reinstall()
-    operator.section("recovery", "Replace a dead machine")
-    operator.assert_healthy()
+    with optional_laptop_farm(operator.hosts):
+        operator.hosts["git3"].reinstall()
+        operator.section("recovery", "Replace a dead machine")
+        operator.assert_healthy()
 
 
 def test_a_cluster_continues_after_two_of_three_machines_are_lost(operator: Operator) -> None:
@@ -116,7 +118,8 @@ def test_a_cluster_starts_again_from_its_backup_with_the_same_host_keys_and_webh
     add = f"gitquorum hook add ci {RECEIVER}/events --repos {REPOSITORY} --format github --json"
     secret = hosts["git1"].run(add).json()["secret"]
     host_keys = hosts["git2"].run("gitquorum ssh known-hosts").out
-    operator.section("backup", "Schedule backups to a folder")
+    with optional_laptop_farm(hosts):
+        operator.section("backup", "Schedule backups to a folder")
     hosts["git1"].copy_to(hosts[LAPTOP], "backup")
 
     for name in SERVERS:

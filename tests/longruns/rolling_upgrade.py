@@ -42,6 +42,7 @@ from tests.compatibility.fixtures import LATEST, NODES, Installation
 from tests.compatibility.publisher import STEPS, Publisher, check_nodes
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab
+from tests.support.farm import Client, optional_farm
 from tests.support.waiting import wait
 
 REPOSITORIES = ("ada/one", "ada/two")
@@ -461,7 +462,9 @@ def upgrade_from(release, folder, plan):
             for name in REPOSITORIES
             if Feature.METADATA.allowed_at(level_of(cluster))
         ]
-        with Load(cluster, plan, publishers).running() as load:
+        admin = api.cli("token", "create", "farm", "--user", "ada", "--may", "all").out.strip()
+        client = Client(lambda: [node.url for node in cluster.nodes], admin)
+        with optional_farm(client), Load(cluster, plan, publishers).running() as load:
             yield from RollingUpgrade(cluster, load, old, plan).run()
         gitquorum(NEW, home, "verify")
         errors = logged_errors(cluster)

@@ -20,6 +20,7 @@ from pathlib import Path
 from tests.containers.deploy_page import LAPTOP, Reader, as_user, blocks
 from tests.containers.engine import docker, find
 from tests.containers.hosts import after_make_install, booted, checkout, host_image
+from tests.containers.laptop_farm import optional_laptop_farm
 from tests.support.cluster.deployed_hosts import REPOSITORY, SERVERS, prepare_laptop
 from tests.support.waiting import wait
 
@@ -197,16 +198,17 @@ def check(site, weed):
     site.give_access_to_bucket()
     site.found()
     site.await_healthy()
-    yield schedule_to_a_folder(site)
+    with optional_laptop_farm(site.hosts):
+        yield schedule_to_a_folder(site)
 
-    site.section("backup", "Schedule backups")
-    secret = site.hosts["git1"].run(f"cat {SECRET_FILE}; rm {SECRET_FILE} s3-credentials").out
-    yield f"the bucket: {site.await_state('git2', 'ok', 'verification')}"
-    site.add_content()
-    before = site.content()
-    assert before["large files"].split()[-1] == str(FILES * FILE_MB * 1024**2)
-    assert before["SSH host keys"]
-    yield kill_during_a_backup(site)
+        site.section("backup", "Schedule backups")
+        secret = site.hosts["git1"].run(f"cat {SECRET_FILE}; rm {SECRET_FILE} s3-credentials").out
+        yield f"the bucket: {site.await_state('git2', 'ok', 'verification')}"
+        site.add_content()
+        before = site.content()
+        assert before["large files"].split()[-1] == str(FILES * FILE_MB * 1024**2)
+        assert before["SSH host keys"]
+        yield kill_during_a_backup(site)
 
     for name in SERVERS:
         site.hosts[name].reinstall()

@@ -17,6 +17,7 @@ from pathlib import Path
 from node import __version__
 from tests.containers.engine import find
 from tests.longruns.kubernetes.steps import IMAGE, OLD_COMMIT, OLD_VERSION, ROOT, SCENARIOS
+from tests.support.farm.switch import SWITCH, jobs_per_s
 
 SCRIPT = Path(__file__).with_name("cluster.sh")
 
@@ -74,6 +75,8 @@ def main():
             SCRIPT,
             state,
             "run",
+            "env",
+            f"{SWITCH}={jobs_per_s()}",
             sys.executable,
             "-m",
             "tests.longruns.kubernetes.steps",

@@ -12,6 +12,7 @@ from contextlib import contextmanager
 from itertools import count
 
 from tests.support.cluster.harness import run
+from tests.support.farm import Client, optional_farm
 
 PAUSE_S = 1.0
 PUSH_S = 90.0
@@ -32,8 +33,10 @@ class Pushers:
             f"ssh -F /dev/null -i {folder}/id -o UserKnownHostsFile={folder}/known -o "
             "StrictHostKeyChecking=accept-new"
         )
+        ca_file = f"{folder}/git-helm/keys/ca.pem"
+        self._farm_client = Client(lambda: ["https://git.example.org"], token, ca_file)
         self._environment = environment | {
-            "GIT_SSL_CAINFO": f"{folder}/git-helm/keys/ca.pem",
+            "GIT_SSL_CAINFO": ca_file,
             "GIT_SSH_COMMAND": ssh,
         }
 
@@ -43,6 +46,11 @@ class Pushers:
 
     @contextmanager
     def running(self):
+        with optional_farm(self._farm_client), self._pushing():
+            yield
+
+    @contextmanager
+    def _pushing(self):
         stop = threading.Event()
         clients = {"https-1": self.https, "https-2": self.https, "ssh": self.ssh}
         threads = [

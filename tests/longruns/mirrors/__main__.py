@@ -9,11 +9,13 @@ import shutil
 import sys
 import time
 import traceback
+from contextlib import AbstractContextManager, nullcontext
 from functools import partial
 
 from tests.longruns.mirrors import recoveries, states
 from tests.longruns.mirrors.history import History
-from tests.longruns.mirrors.world import world
+from tests.longruns.mirrors.world import World, world
+from tests.support.farm import Client, optional_farm
 
 CASES = {
     "conflict": states.conflict,
@@ -40,7 +42,8 @@ def main() -> int:
         for name in options.parts:
             began_at = time.monotonic()
             try:
-                said = parts[name]()
+                with _farm_during(name, made):
+                    said = parts[name]()
             except Exception:
                 said = f"FAILED\n{traceback.format_exc()}{made.describe()}"
                 failed.append(name)
@@ -60,6 +63,13 @@ def main() -> int:
         f"order, and {len(CASES.keys() & options.parts)} further cases"
     )
     return 0
+
+
+def _farm_during(part: str, made: World) -> AbstractContextManager[None]:
+    if part in ("rollback", "restore"):  # these lose acknowledged writes on purpose
+        return nullcontext()
+    client = Client(lambda: [node.url for node in made.here.nodes], made.here.token)
+    return optional_farm(client, owner=f"farm-{part}")
 
 
 def _say(line: str) -> None:

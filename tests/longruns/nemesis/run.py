@@ -4,10 +4,12 @@ and checks the results."""
 import asyncio
 import json
 import subprocess
+import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Callable, Sequence
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass, field
 from math import inf
 from pathlib import Path
@@ -48,6 +50,8 @@ from tests.longruns.nemesis.workload import (
     sweep,
     write_branches,
 )
+from tests.support.farm import Client as FarmClient
+from tests.support.farm import optional_farm
 from tests.support.regions.commits import SHA256_SUFFIX, format_of
 from tests.support.regions.ledger import Ledger
 
@@ -242,6 +246,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         say(f"not possible here: {each}")
     tally = Tally(now=recorder.now)
     repositories = Repositories()
+    farm = ExitStack()
     try:
         say(
             f"seed {options.seed}, {options.seconds:g} s, {len(kinds)} kinds of faults, "
@@ -261,6 +266,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
         if team.users:
             await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
             await team.open(cluster.token)
+        # The farm blocks, and the links between the nodes run on this event loop.
+        client = FarmClient(lambda: list(cluster.urls.values()), cluster.token)
+        await asyncio.to_thread(farm.enter_context, optional_farm(client, seed=options.seed))
         began = time.monotonic()
         await _storm(
             options,
@@ -278,6 +286,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         )
         summary.seconds = round(time.monotonic() - began, 1)
         say("peace: everything is mended")
+        summary.bad += await _end_farm(farm)
         await _log_tail(cluster, repositories, recorder)
         await cluster.count_delegated()
         final_names, unsettled = await renames.settle()
@@ -312,6 +321,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
         say("judging: disks")
         await asyncio.to_thread(replicas.look_at_disks, cluster, seen, needed)
     finally:
+        await asyncio.to_thread(farm.__exit__, *sys.exc_info())
         await team.close()
         if cluster.session is not None:
             await cluster.session.close()
@@ -346,6 +356,14 @@ async def run(options: RunOptions, say: Say) -> Summary:
     due = [event for event, seconds in MAINTENANCE.items() if worked_s >= seconds]
     summary.bad += [f"never: {event}" for event in due if not summary.upkeep[event]]
     return summary
+
+
+async def _end_farm(farm: ExitStack) -> list[str]:
+    try:
+        await asyncio.to_thread(farm.close)
+    except AssertionError as error:
+        return [str(error)]
+    return []
 
 
 def _is_ours(line: str) -> bool:
