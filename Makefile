@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-crash test-upgrade test-tx-show test-uploads test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -83,6 +83,9 @@ test-stateful: .venv/.installed ## random operations on stored data and rights, 
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
 	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)
+
+test-farm: setup ## a build farm on three nodes, while an operator works; MINUTES=45 ARGS=--help
+	$(PY) -m tests.longruns.farm --minutes $(or $(MINUTES),45) $(if $(SEED),--seed $(SEED)) $(ARGS)
 
 test-crash: setup ## a crash at every step, and power cuts (root); CUTS=500 SEED=1
 	$(PY) -m tests.longruns.crash.steps --workers 2
