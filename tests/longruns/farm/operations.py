@@ -124,7 +124,8 @@ class Operations:
         began_at = time.monotonic()
         self._site.cli(f"backup {saved}")
         self._site.cli(f"backup verify {saved}")
-        with started(self._folder / "restored", 1, "direct") as restored:
+        # An admin called ada would keep the new record, which lacks the farm's token.
+        with started(self._folder / "restored", 1, "direct", admin="restorer") as restored:
             restored.cli(f"restore {saved}")
             (url,) = restored.urls()
             for job in self._with_live_tokens(jobs)[-1:]:
@@ -153,7 +154,11 @@ class Operations:
         return f"its {len(changes):,} lines have the token and statuses of all {len(jobs):,} jobs"
 
     def verify(self):
-        return " ".join(self._site.cli("verify").out.split())
+        _, *rows = map(str.split, self._site.cli("verify").out.splitlines())
+        checked = {row[0]: row[1] for row in rows if row}
+        for node in self._site.nodes:
+            assert int(checked[node.id]) > len(self._farm.projects), rows
+        return "every node checked all repositories, and found no damage"
 
     def _passed(self):
         self._farm.await_jobs(1)

@@ -32,12 +32,12 @@ class Site:
 
 
 @contextmanager
-def started(folder, nodes, broker):
+def started(folder, nodes, broker, admin="ada"):
     """Yields a new cluster, with ports for one more node. Its data stays after the block."""
     site = Site(folder)
     port = free_port_range(nodes + 1)
     try:
-        site.cli(f"up --nodes {nodes} --broker {broker} --base-port {port} --admin ada")
+        site.cli(f"up --nodes {nodes} --broker {broker} --base-port {port} --admin {admin}")
         site.nodes = list(site.home.load().nodes)
         yield site
     finally:
