@@ -98,6 +98,9 @@ class AccessLog(TypedDict):
 
     changes: list[AccessChange]
     next: Annotated[int | None, "``since`` of the next page; the Link header has it too."]
+    notes: NotRequired[
+        Annotated[list[str], Default([]), "Why changes of the range of time may be missing."]
+    ]
 
 
 @example(CHANGE)

@@ -45,6 +45,14 @@ class LevelStore(Protocol):
         ...
 
 
+class DatedPage(NamedTuple):
+    """Ranges of versions that contain some transactions. They may contain others too."""
+
+    spans: Sequence[tuple[RepoId, range]]
+    next: str | None
+    """The ID after which the next page begins, or ``None`` if this is the last page."""
+
+
 class Changed(NamedTuple):
     """When a repository last changed.
     ``sequence`` is that change's sequence number in this journal."""
@@ -286,6 +294,10 @@ class Journal(Protocol):
         """Returns up to ``limit`` committed changes after version ``since``, oldest first. Stops
         early if the changes are large, or at a change that a snapshot skipped. Raises
         ``HistorySkipped`` if the very first change was skipped."""
+        ...
+
+    async def dated(self, repository: RepoId, after: str, before: str) -> DatedPage:
+        """Finds the repository's transactions whose IDs sort between ``after`` and ``before``."""
         ...
 
     async def skipped(self, repository: RepoId) -> range:

@@ -11,7 +11,7 @@ import pytest
 from node.command.audit.audit import AuditFilter, write
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Json, Writer
-from node.command.integrity.journals import copied
+from node.command.integrity.journals import reading
 from node.config import Config
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry
@@ -43,10 +43,10 @@ async def keep(entries: Iterable[HistoryEntry], folder: Path) -> None:
 
 def run(recorded: Recorded, disk: Path, writer: Writer, **wanted: Any) -> int:
     """Runs the audit and returns the number of entries that fail verification."""
-    with copied(disk) as db:
+    with reading(disk) as journal:
         encryption = {"node": A, "encrypted": True}
         return write(
-            db,
+            journal,
             Proofs(recorded.config),
             lambda oids: recorded.blobs,
             AuditFilter(**wanted),

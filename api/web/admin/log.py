@@ -1,13 +1,14 @@
 """The access log as a page, newest entry first. It has the entries of ``GET /access/log``, but
 never a token's hash.
 
-No index covers the log, so the filters are applied while it is read. One page reads a limited part,
-and the next continues.
+Only the days are found by an index. The other filters are applied while the log is read, so one
+page reads a limited part, and the next continues.
 """
 
 import asyncio
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from datetime import UTC, date, datetime, time
+from math import inf
 from typing import Any, NamedTuple, Self
 from urllib.parse import urlencode
 
@@ -16,6 +17,7 @@ from api.web.page_request import PAGE_ROWS, Page, PageRequest
 from node.access.hooks import PREFIX, Hook
 from node.access.log import RecordChange, Selection, concerns, hooked_by
 from node.access.records import ACCESS_REPOSITORY, for_logs
+from node.common.period import Period
 from node.common.text.access_records import words
 from node.facade import Service
 from node.ports.errors import HistorySkipped, RepositoryAbsent
@@ -48,14 +50,13 @@ class Filter(NamedTuple):
     """All names of the selected account, or none."""
     record: Callable[[RecordChange], bool]
     text: str
-    from_ms: int | None
-    before_ms: int | None
+    period: Period
 
     @classmethod
     def of(cls, service: Service, fields: dict[str, str]) -> Self:
         """Raises ``ValueError`` if a day is not valid."""
-        first, last = (_start_ms(fields[name]) if fields[name] else None for name in ("from", "to"))
-        before_ms = None if last is None else last + DAY_MS
+        since_ms = _start_ms(fields["from"]) if fields["from"] else -inf
+        until_ms = _start_ms(fields["to"]) + DAY_MS if fields["to"] else inf
         accounts = (
             service.access.state.all_names(fields["account"].lower()) if fields["account"] else ()
         )
@@ -63,8 +64,7 @@ class Filter(NamedTuple):
             accounts,
             _about(service, fields["record"].lower().rstrip("/")),
             fields["q"].casefold(),
-            first,
-            before_ms,
+            Period(since_ms, until_ms),
         )
 
     def entries(self, changes: Iterable[RecordChange]) -> Iterator[Entry]:
@@ -74,12 +74,7 @@ class Filter(NamedTuple):
                 yield Entry(change, lines)
 
     def _matches(self, change: RecordChange) -> bool:
-        return (
-            (not self.accounts or concerns(change, *self.accounts))
-            and self.record(change)
-            and (self.from_ms is None or change.at_ms >= self.from_ms)
-            and (self.before_ms is None or change.at_ms < self.before_ms)
-        )
+        return (not self.accounts or concerns(change, *self.accounts)) and self.record(change)
 
 
 async def show(req: PageRequest) -> Page:
@@ -92,15 +87,11 @@ async def show(req: PageRequest) -> Page:
     except ValueError:
         wanted = None
         problem = "Write each day as YYYY-MM-DD, such as 2026-03-17."
-    if (
-        wanted
-        and wanted.from_ms is not None
-        and wanted.before_ms is not None
-        and wanted.from_ms >= wanted.before_ms
-    ):
+    if wanted and wanted.period.since_ms >= wanted.period.until_ms:
         wanted = None
         problem = "The first day is after the last day."
-    entries, older = await _search(req, wanted) if wanted else ([], None)
+    notes: list[str] = []
+    entries, older = await _search(req, wanted, notes) if wanted else ([], None)
     query = urlencode({name: value for name, value in fields.items() if value})
     values: dict[str, Any] = {
         "entries": entries,
@@ -108,6 +99,7 @@ async def show(req: PageRequest) -> Page:
         "fields": fields,
         "query": query,
         "problem": problem,
+        "notes": list(dict.fromkeys(notes))[:LINES_SHOWN],
         "SHOWN": LINES_SHOWN,
     }
     return req.page(
@@ -115,9 +107,11 @@ async def show(req: PageRequest) -> Page:
     )
 
 
-async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | None]:
+async def _search(
+    req: PageRequest, wanted: Filter, notes: list[str]
+) -> tuple[list[Entry], int | None]:
     """Returns one page of entries, and the version at which the next page continues.
-    A version is never split."""
+    A version is never split. Warnings about the clocks are added to ``notes``."""
     log = req.service.access_log
     found = list[Entry]()
     try:
@@ -125,22 +119,20 @@ async def _search(req: PageRequest, wanted: Filter) -> tuple[list[Entry], int | 
     except RepositoryAbsent:
         return [], None
     until = req.number("until", 0, register.position.version) or register.position.version
-    if wanted.before_ms is not None:
-        until = min(until, await log.version_before(register, wanted.before_ms))
-    floor = 0 if wanted.from_ms is None else await log.version_before(register, wanted.from_ms)
     for count in range(READS_MAX):
         try:
-            page = await log.backward(register, until)
+            page = await log.backward(register, until, wanted.period)
         except HistorySkipped:
             if count:  # the next page explains the gap
                 break
             raise
+        notes += page.notes
         visible = await visible_changes(req.service, req.who, page.changes)
         for entry in await asyncio.to_thread(list, wanted.entries(reversed(visible))):
             if len(found) >= PAGE_ROWS and entry.change.version != found[-1].change.version:
                 return found, entry.change.version
             found.append(entry)
-        if page.next is None or page.next <= floor:
+        if page.next is None:
             return found, None
         until = page.next
     return found, until

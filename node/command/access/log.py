@@ -1,18 +1,29 @@
 """``gitquorum access log``: shows who changed which right, and when.
-It prints one line for each changed setting."""
+It prints one line for each changed setting, while the pages arrive."""
 
+import json
+import sys
+from collections.abc import Iterable, Iterator
+from datetime import datetime
+from itertools import islice
+from textwrap import indent
 from typing import Annotated
-from urllib.parse import quote
+from urllib.parse import urlencode
 
 import typer
 
 from node.answers.access import AccessChange, AccessLog
+from node.client.errors import CommandError, Exit
 from node.client.records import owner_name
 from node.client.repositories import next_page
 from node.client.rest import get
 from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.common.text.access_records import words
+
+COLUMNS = ("time (UTC)", "who", "record", "change")
+ROWS_AT_ONCE = 500
+"""How many rows are aligned together. Later rows may widen a column."""
 
 
 def show(
@@ -22,19 +33,69 @@ def show(
         typer.Argument(help="Only changes made by or to this account.", metavar="NAME"),
     ],
     output: Output,
-) -> list[AccessChange]:
+    since: Annotated[
+        datetime | None, typer.Option(help="Only changes from this time on (UTC).")
+    ] = None,
+    until: Annotated[
+        datetime | None, typer.Option(help="Only changes before this time (UTC).")
+    ] = None,
+) -> None:
     """Show the history of permission changes for everything you administer."""
-    path: str | None = "/access/log" + (f"?account={quote(owner_name(account))}" if account else "")
-    found: list[AccessChange] = []
+    if since and until and since >= until:
+        raise CommandError("--since must be earlier than --until", Exit.USAGE)
+    wanted = {
+        "account": account and owner_name(account),
+        "from": since and f"{since.isoformat()}Z",
+        "before": until and f"{until.isoformat()}Z",
+    }
+    query = urlencode({name: value for name, value in wanted.items() if value})
+    changes = _changes(url, f"/access/log?{query}".removesuffix("?"), output)
+    if output.as_json:
+        _print_json(changes)
+    else:
+        _print_table(changes, output)
+
+
+def _changes(url: str, path: str | None, output: Output) -> Iterator[AccessChange]:
+    told: list[str] = []
     while path is not None:
         answer = get(url, path)
-        found += answer.require("cannot read the access log", AccessLog)["changes"]
+        page = answer.require("cannot read the access log", AccessLog)
+        notes = page.get("notes", [])
+        for note in notes:
+            if note not in told:
+                output.warning(note)
+        told = notes
+        yield from page["changes"]
         path = next_page(answer.link)
-    rows = [
+
+
+def _print_json(changes: Iterable[AccessChange]) -> None:
+    """If a page fails, the array is left open, so that no program takes it for the whole log."""
+    is_empty = True
+    for change in changes:
+        sys.stdout.write("[\n" if is_empty else ",\n")
+        sys.stdout.write(indent(json.dumps(change, indent=2), "  "))
+        is_empty = False
+    sys.stdout.write("[]\n" if is_empty else "\n]\n")
+    sys.stdout.flush()
+
+
+def _print_table(changes: Iterable[AccessChange], output: Output) -> None:
+    rows = (
         (each["at"][:19].replace("T", " "), each["actor"], each["record"], what)
-        for each in found
+        for each in changes
         for what in ([each["problem"]] if each["problem"] else words(each["before"], each["after"]))
-    ]
-    columns = ("time (UTC)", "who", "record", "change")
-    output.result(found, table(columns, rows) if found else "no change that you may see")
-    return found
+    )
+    widths = [len(name) for name in COLUMNS[:-1]]
+    is_first = True
+    while batch := list(islice(rows, ROWS_AT_ONCE)):
+        shown = table(COLUMNS, batch)
+        shown.show_header = is_first
+        for number, width in enumerate(widths):
+            shown.columns[number].min_width = None if is_first else width
+            widths[number] = max(width, *(len(row[number]) for row in batch))
+        output.result(None, shown)
+        is_first = False
+    if is_first:
+        output.result(None, "no change that you may see")

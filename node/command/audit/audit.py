@@ -8,13 +8,13 @@ falsify the answer.
 import sqlite3
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from datetime import UTC, datetime
 from itertools import chain, islice
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 
@@ -33,13 +33,16 @@ from node.command.audit.cluster import (
     selection,
     settings_changed,
 )
+from node.command.audit.coverage import Coverage
+from node.command.audit.history import History
 from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
-from node.command.integrity.journals import copied
+from node.command.integrity.journals import JournalReader, reading
 from node.command.local.home import ClusterNode, Home
 from node.command.options import OwnedHome
 from node.command.output import Output
+from node.common.period import ALWAYS, Period
 from node.common.platform.encryption import encrypted
 from node.common.text.access_records import words
 from node.config import Config, StoredConfig
@@ -49,19 +52,21 @@ from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.read.blobs import read_blobs
+from node.storage.journal.inspection import newest_version
 from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 
 PAGE = 256
 """How many changes are batched together, so that one git process reads all their access records."""
+WRITE_OUT_S = 10.0
+"""How long the audit waits for a running node to write its newest records to git's files."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuditFilter:
-    """Selects the changes to show. All changes are verified, even those that are not shown."""
+    """Selects the changes to show. All changes of the period are verified, shown or not."""
 
-    since_ms: float = float("-inf")
-    until_ms: float = float("inf")
+    period: Period = ALWAYS
     account: str = ""
     """Selects the changes made by this account or to this account."""
     accounts: tuple[str, ...] = ()
@@ -73,7 +78,7 @@ class AuditFilter:
     def request(self, change: Change, request: Request) -> bool:
         mine = not self.account or holder_of(request.actor) in self.accounts
         return (
-            self._then(request.at_ms)
+            request.at_ms in self.period
             and mine
             and (not self.repository or change.repository in self.selected.ids)
         )
@@ -82,10 +87,7 @@ class AuditFilter:
         mine = not self.account or concerns(change, *self.accounts)
         named = self.repository in ("", ACCESS_REPOSITORY.key, change.name)
         about = named or self.selected.has(change)
-        return self._then(change.at_ms) and mine and about
-
-    def _then(self, at_ms: int) -> bool:
-        return self.since_ms <= at_ms < self.until_ms
+        return change.at_ms in self.period and mine and about
 
 
 def audit(
@@ -122,13 +124,8 @@ def audit(
     """Show who wrote what, when and from which node, and check the signatures of every change."""
     if as_csv and output.as_json:
         raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
-    times: dict[str, Any] = {
-        name: at.replace(tzinfo=at.tzinfo or UTC).timestamp() * 1000
-        for name, at in (("since_ms", since), ("until_ms", until))
-        if at is not None
-    }
     wanted = AuditFilter(
-        **times,
+        Period.of(since, until),
         account=owner_name(account) if account else "",
         repository=repository_key(repo) if repo else "",
     )
@@ -137,12 +134,12 @@ def audit(
     place = _audited_node(home, node)
     config = StoredConfig.from_file(place.config)
     try:
-        with copied(config.data_dir) as db, records_of(config.data_dir) as read:
+        with reading(config.data_dir) as journal, records_of(config.data_dir) as read:
             disk = {"node": place.id, "encrypted": encrypted(config.data_dir)}
             flaws = write(
-                db,
+                journal,
                 proofs_for(config, load_nodes(config.data_dir), earlier),
-                read,
+                patiently(read) if journal.in_use else read,
                 wanted,
                 writer,
                 disk,
@@ -177,7 +174,7 @@ def proofs_for(
 
 
 def write(
-    db: sqlite3.Connection,
+    journal: JournalReader,
     proofs: Proofs,
     read: ReadBlobs,
     wanted: AuditFilter,
@@ -186,8 +183,10 @@ def write(
 ) -> int:
     """Writes the audit, and returns the number of entries that failed verification."""
     rights = Rights()
-    flaws = 0
-    proofs.read_lists(db, read)
+    history = History(journal, wanted.period)
+    unreadable = _read_access(history, proofs, rights, read)
+    replays_rights = history.covers(ACCESS_REPOSITORY.key)
+    coverage = Coverage(history.total, history.total - history.selected)
     wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
     wanted = replace(wanted, selected=selection(proofs.lists, proofs.renames, wanted.repository))
     if former := wanted.accounts[1:]:
@@ -196,38 +195,42 @@ def write(
             f"the audit includes its former names ({', '.join(former)})"
         )
     ids = wanted.selected.ids
-    absent = disk_set(each for each in elsewhere(db, proofs.lists) if not ids or each in ids).keys()
-    rows = chain(proofs.changes(db), gaps(db))
+    absent = disk_set(
+        each for each in elsewhere(journal, proofs.lists) if not ids or each in ids
+    ).keys()
+    rows = chain(proofs.changes(history), gaps(history), unreadable)
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
-        oids = set().union(*map(blobs_of, records), *map(list_blobs, records))
-        blobs = read(oids) if oids else {}
+        versions = {
+            oid: change.position.version
+            for change in records
+            for oid in blobs_of(change) | list_blobs(change)
+        }
+        blobs = read(versions) if versions else {}
         for row in page:
+            coverage.count(row)
             if row.change is None:
-                flaws += 1
                 writer.line(_flawed(row))
             elif _changes_rights(row.change):
                 changes = list(changes_of(row.change, blobs))
-                rights.apply(changes)
-                flaws += sum(1 for change in changes if change.problem)
+                if replays_rights:
+                    rights.apply(changes)
+                coverage.failed += sum(1 for change in changes if change.problem)
                 for change in changes:
                     if change.problem or wanted.record(change):
                         writer.line(_of_record(change))
                 for line in _of_cluster(row.change, blobs, wanted):
                     writer.line(line)
             else:
-                for request in row.change.requests:
-                    if wanted.request(row.change, request):
-                        name = proofs.lists.name_of(row.repository)
-                        for line in _of_request(row.change, request):
-                            writer.line(
-                                line if name.lower() == row.repository else {**line, "name": name}
-                            )
+                for line in _of_change(row.change, proofs.lists.name_of(row.repository), wanted):
+                    writer.line(line)
     writer.end(
         rights.accounts(),
         rights.tokens(time.time_ns() // 1_000_000),
         {**disk, "elsewhere": absent} if absent else disk,
+        asdict(coverage),
     )
+    coverage.tell(disk["node"])
     if count := len(absent):
         some = ", ".join(map(proofs.lists.name_of, islice(absent, 3))) + (
             f" and {count - 3:,} more" if count > 3 else ""
@@ -236,7 +239,30 @@ def write(
             f"{disk['node']} does not store {some}: audit other nodes too; see: "
             "gitquorum repo where"
         )
-    return flaws
+    return coverage.failed
+
+
+def _read_access(
+    history: History, proofs: Proofs, rights: Rights, read: ReadBlobs
+) -> list[Checked]:
+    """Gives ``proofs`` the lists. If the history of the rights is not read whole, this also gives
+    ``rights`` the present records, and returns a flaw for each unreadable one."""
+    access = ACCESS_REPOSITORY.key
+    if not history.covers(access):
+        tags = proofs.read_present(history, read)
+        if tags is not None:
+            version = history.journal.read(newest_version, access)
+            return [
+                Checked(access, version, None, f"the record {tag} cannot be read on this node")
+                for tag in rights.load(tags, read)
+            ]
+        Output().warning(
+            f"the newest change of {access} does not prove the present rights, "
+            "so all of its history is verified"
+        )
+        history.cover(access)
+    proofs.read_lists(history, read)
+    return []
 
 
 def _changes_rights(change: Change) -> bool:
@@ -259,6 +285,13 @@ def _of_cluster(change: Change, blobs: Mapping[Oid, bytes], wanted: AuditFilter)
                 {**common, "what": what, "change": how}
                 for what, how in settings_changed(update, blobs)
             )
+
+
+def _of_change(change: Change, name: str, wanted: AuditFilter) -> Iterator[Line]:
+    for request in change.requests:
+        if wanted.request(change, request):
+            for line in _of_request(change, request):
+                yield line if name.lower() == change.repository else {**line, "name": name}
 
 
 def _of_request(change: Change, request: Request) -> Iterator[Line]:
@@ -391,6 +424,23 @@ def records_of(data: Path) -> Iterator[ReadBlobs]:
             yield lambda oids: read_blobs(git, folder, oids) if folder.is_dir() else {}
         finally:
             threads.close()
+
+
+def patiently(read: ReadBlobs) -> ReadBlobs:
+    """Waits for missing records. After one wait in vain, the node is not waited for again."""
+    is_waiting = True
+
+    def read_all(oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+        nonlocal is_waiting
+        give_up_at = time.monotonic() + WRITE_OUT_S
+        blobs = read(oids)
+        while is_waiting and any(oid not in blobs for oid in oids):
+            time.sleep(WRITE_OUT_S / 50)
+            blobs = read(oids)
+            is_waiting = time.monotonic() < give_up_at
+        return blobs
+
+    return read_all
 
 
 def _writer(*, as_csv: bool, as_json: bool) -> Writer:

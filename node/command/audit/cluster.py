@@ -1,7 +1,6 @@
 """The cluster-wide part of an audit.
 It reports node and setting changes, and names the repositories that this node lacks."""
 
-import sqlite3
 from collections.abc import Iterator, Mapping
 
 import msgspec
@@ -10,6 +9,7 @@ from node.access.log import Selection
 from node.catalog import backup_schedules
 from node.catalog.nodes import NODES_KEY, decode_nodes
 from node.catalog.repositories import CLUSTER_PREFIX, ENABLED, LIST_PREFIXES, Lists
+from node.command.integrity.journals import JournalReader
 from node.protocol.model.change import Change, RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.journal import inspection
@@ -67,13 +67,13 @@ def _settings(key: str, blob: bytes | None) -> dict[str, str]:
     return found | {"cluster replicas": str(listed.replicas or "all")}
 
 
-def elsewhere(db: sqlite3.Connection, lists: Lists) -> Iterator[str]:
+def elsewhere(journal: JournalReader, lists: Lists) -> Iterator[str]:
     """Yields the ids of the listed repositories that have no history on this node.
     Deleted repositories are included."""
     return (
         key
         for key, entry in lists.entries.items()
-        if entry.listing and not inspection.has_history(db, key)
+        if entry.listing and not journal.read(inspection.has_history, key)
     )
 
 

@@ -1,4 +1,4 @@
-"""Reads all changes of a journal, and checks each one before it is shown.
+"""Checks each change of a journal before it is shown.
 
 A change's digest covers its content, and the signatures in its certificate cover the digest.
 Forging the journal therefore requires the keys of a quorum. The journal's own checksums are
@@ -6,15 +6,17 @@ ignored, because a forger can recompute them.
 
 Trust starts at the configured members. The proven history of ``gitquorum/access`` adds the keys of
 later nodes and the first voters of each repository, and each proven handover names the next voters
-(P12).
+(P12). An audit of a period skips the other changes, but not the handovers among them. It takes the
+lists from the journal's present refs, whose digest the newest change contains (K6).
 
 The checks cannot detect a forger who removes the newest changes and also their repository's row.
 Other nodes still have them.
 """
 
-import sqlite3
+from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from itertools import count
 
 from nacl.signing import VerifyKey
@@ -22,18 +24,24 @@ from nacl.signing import VerifyKey
 from node.access.log import updates_of
 from node.access.records import ACCESS_REPOSITORY, OWNER_PREFIX
 from node.catalog.nodes import NODES_KEY, NodeList, decode_nodes
-from node.catalog.repositories import Lists, cluster_tag
+from node.catalog.repositories import LIST_PREFIXES, Lists, cluster_tag
 from node.client.disk_lists import ReadBlobs, lists_of, renames_of
 from node.client.disk_map import DiskMap
 from node.command.audit.cluster import list_updates
+from node.command.audit.history import History
+from node.common.period import ALWAYS, latest_ms
 from node.config import Config
 from node.crypto.keys import read_public, verify_by
-from node.ports.errors import JournalRefused
+from node.ports.errors import JournalDamaged, JournalRefused
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, Position, RefName
 from node.protocol.model.quorum import VoterSet
 from node.storage.journal import inspection
 from node.storage.journal.codec import read_certificate, read_change
+from node.storage.journal.tables.versions import HIGHEST
+
+ACCESS = ACCESS_REPOSITORY.key
+NODES_TAG = cluster_tag(NODES_KEY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -44,6 +52,7 @@ class Checked:
     version: int
     change: Change | None
     flaw: str = ""
+    warning: str = ""
 
 
 class Proofs:
@@ -79,50 +88,127 @@ class Proofs:
                 if key not in known
             ]
 
-    def read_lists(self, db: sqlite3.Connection, read: ReadBlobs) -> None:
-        """Reads the lists and the renames.
+    def read_lists(self, history: History, read: ReadBlobs) -> None:
+        """Reads the lists and the renames from all history of ``gitquorum/access``.
         Call this before ``changes``, as a change may precede its repository's entry."""
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
-        owners: DiskMap[str, Oid] = DiskMap(Oid)
-        for row in self._checked(db, inspection.changes_of(db, ACCESS_REPOSITORY.key)):
-            if not (row.change and row.change.value):
+        self._handed_to.clear()
+        for row in history.rows(ACCESS, history.spans(ACCESS)):
+            change = self._check(history, row).change
+            if not (change and change.value):
                 continue
-            for update in updates_of(row.change):
-                if update.ref.startswith(OWNER_PREFIX):
-                    owners[update.ref.removeprefix(OWNER_PREFIX)] = update.new
-            for update in list_updates(row.change):
-                oids[update.ref] = update.new
-                if update.ref == cluster_tag(NODES_KEY):
-                    blob = read([update.new]).get(update.new)
-                    if blob:
-                        self.trust(decode_nodes(blob))
-        self.lists = lists_of(oids.items(), read)
-        existing = ((owner, oid) for owner, oid in owners.items() if oid != ZERO_OID)
-        self.renames = renames_of(existing, read)
+            for update in (*updates_of(change), *list_updates(change)):
+                if update.ref.startswith((OWNER_PREFIX, *LIST_PREFIXES)):
+                    oids[update.ref] = update.new
+            self._trust_nodes_in(change, read)
+        self._take_lists(oids, read)
 
-    def changes(self, db: sqlite3.Connection) -> Iterator[Checked]:
-        """Yields the changes in order of arrival, except that a change always follows its base.
-        Memory use is constant."""
-        return self._checked(db, inspection.all_changes(db))
+    def read_present(self, history: History, read: ReadBlobs) -> Mapping[RefName, Oid] | None:
+        """Like ``read_lists``, but reads the present tags of ``gitquorum/access``.
+        Returns them, or ``None`` if they cannot be proven without the history."""
+        oids: DiskMap[RefName, Oid] = DiskMap(Oid)
+        members = self._founders[0]
+        try:
+            version, value = history.journal.read(inspection.present_refs, ACCESS, members, oids)
+        except (JournalDamaged, JournalRefused):
+            return None
+        self._skip(history, ACCESS, range(1, version), read)
+        newest = self._proven(history, ACCESS, version)
+        if newest is None or newest.value != value:
+            return None
+        self._take_lists(oids, read)
+        if NODES_KEY in self.lists.cluster:
+            self.trust(decode_nodes(self.lists.cluster[NODES_KEY]))
+        return oids
 
-    def _checked(
-        self, db: sqlite3.Connection, rows: Iterable[inspection.ChangeRow]
-    ) -> Iterator[Checked]:
-        self._handed_to = DiskMap(VoterSet)
-        for repository, version, text, certificate in rows:
-            try:
-                change = read_change(text)
-                flaw = self._flaw(db, repository, version, change, certificate)
-            except JournalRefused:
-                yield Checked(repository, version, None, "it cannot be read")
-                continue
-            if change.handover and not flaw:
-                self._handed_to[repository] = change.handover.new
-            yield Checked(repository, version, None if flaw else change, flaw)
+    def changes(self, history: History) -> Iterator[Checked]:
+        """Checks the rows of ``History.merged``. Memory use is constant."""
+        self._handed_to.clear()
+        if history.period == ALWAYS:
+            yield from (self._check(history, row) for row in history.merged())
+            return
+
+        previous: DiskMap[str, tuple[int, int]] = DiskMap(tuple[int, int])
+        for row in history.merged():
+            version, at_ms = previous.get(row.repository, (0, 0))
+            skipped = range(version + 1, row.version)
+            self._skip(history, row.repository, skipped)
+            checked = self._check(history, row)
+            change = checked.change
+            previous[row.repository] = row.version, latest_ms(change) if change else 0
+            if change and not skipped:
+                checked = replace(checked, warning=history.period.clock_warning(at_ms, change))
+            yield checked
+
+    def _take_lists(self, oids: Mapping[RefName, Oid], read: ReadBlobs) -> None:
+        def below(*prefixes: str) -> Iterator[tuple[RefName, Oid]]:
+            existing = ((tag, oid) for tag, oid in oids.items() if oid != ZERO_OID)
+            return ((tag, oid) for tag, oid in existing if tag.startswith(prefixes))
+
+        self.lists = lists_of(below(*LIST_PREFIXES), read)
+        owners = ((tag.removeprefix(OWNER_PREFIX), oid) for tag, oid in below(OWNER_PREFIX))
+        self.renames = renames_of(owners, read)
+
+    def _trust_nodes_in(self, change: Change, read: ReadBlobs) -> None:
+        for update in list_updates(change):
+            if update.ref == NODES_TAG:
+                blob = read({update.new: change.position.version}).get(update.new)
+                if blob:
+                    self.trust(decode_nodes(blob))
+
+    def _skip(
+        self, history: History, repository: str, span: range, read: ReadBlobs | None = None
+    ) -> None:
+        """Checks only the handovers among these versions. They are found by bisection, since each
+        certificate names its voters. With ``read``, also learns the keys of the new voters."""
+
+        def has_other_voters(version: int) -> bool:
+            believed = {each.digest for each in self._believed(repository)}
+            return _voters_at(history, repository, version) not in believed
+
+        while span and has_other_voters(span.stop):
+            last = span.start + bisect_left(span[1:], True, key=has_other_voters)
+            if read:
+                self._trust_last_nodes(history, range(span.start, last), read)
+            change = self._proven(history, repository, last)
+            if not (change and change.handover):
+                return
+            span = range(last + 1, span.stop)
+
+    def _trust_last_nodes(self, history: History, span: range, read: ReadBlobs) -> None:
+        """Searches backward for a change to the list of nodes. It usually caused the handover."""
+        while span:
+            rows = history.rows(ACCESS, [span[-inspection.PAGE :]])
+            for row in reversed([row for row in rows if f'"{NODES_TAG}"' in row.change]):
+                change = self._check(history, row).change
+                if change and change.value:
+                    self._trust_nodes_in(change, read)
+                    return
+            span = span[: -inspection.PAGE]
+
+    def _proven(self, history: History, repository: str, version: int) -> Change | None:
+        row = history.at(repository, version)
+        return self._check(history, row).change if row else None
+
+    def _check(self, history: History, row: inspection.ChangeRow) -> Checked:
+        _, repository, version, text, certificate = row
+        try:
+            change = read_change(text)
+            flaw = self._flaw(history, repository, version, change, certificate)
+        except JournalRefused:
+            return Checked(repository, version, None, "it cannot be read")
+        if change.handover and not flaw:
+            self._handed_to[repository] = change.handover.new
+        return Checked(repository, version, None if flaw else change, flaw)
+
+    def _believed(self, repository: str) -> Sequence[VoterSet]:
+        listing = self.lists.get(repository)
+        in_force = self._handed_to.get(repository, listing.voters if listing else None)
+        return [in_force] if in_force else self._founders
 
     def _flaw(
         self,
-        db: sqlite3.Connection,
+        history: History,
         repository: str,
         version: int,
         change: Change,
@@ -132,12 +218,10 @@ class Proofs:
         Returns why the check failed, or an empty string on success."""
         if (change.repository, change.position.version) != (repository, version):
             return "it is stored under the wrong repository or version"
-        listing = self.lists.get(repository)
-        in_force = self._handed_to.get(repository, listing.voters if listing else None)
-        believed = [in_force] if in_force else self._founders
+        believed = self._believed(repository)
         if certificate is not None:
             return self._unproven(change.position, repository, certificate, believed)
-        return self._unproven_by_later(db, change, believed)
+        return self._unproven_by_later(history, change, believed)
 
     def _unproven(
         self, position: Position, repository: str, text: str, believed: Sequence[VoterSet]
@@ -156,7 +240,7 @@ class Proofs:
         return certificate.flaw(voters, self._verify) or ""
 
     def _unproven_by_later(
-        self, db: sqlite3.Connection, change: Change, believed: Sequence[VoterSet]
+        self, history: History, change: Change, believed: Sequence[VoterSet]
     ) -> str:
         """Verifies an uncertified change using a later change's certificate.
         Returns why that failed, or an empty string."""
@@ -172,7 +256,7 @@ class Proofs:
                 ):
                     return "it has no certificate, and the later voters cannot prove it"
                 believed = [handover.new]
-            row = inspection.change_at(db, change.repository, version)
+            row = history.at(change.repository, version)
             if row is None:
                 return "it has no certificate, and no later change proves it"
             later = read_change(row.change)
@@ -187,10 +271,25 @@ class Proofs:
         return verify_by(self._keys.get(node, ()), message, signature)
 
 
-def gaps(db: sqlite3.Connection) -> Iterator[Checked]:
+def gaps(history: History) -> Iterator[Checked]:
     """Yields the repositories with missing changes.
     The changes in a damaged block of old history count as missing."""
-    for repository, version, there in inspection.gaps(db):
-        yield Checked(
-            repository, version, None, f"{version - there} of its {version} changes are missing"
-        )
+    for repository, version, missing, expected in history.gaps():
+        scope = "" if history.covers(repository) else " around that time"
+        flaw = f"{missing} of its {expected} changes{scope} are missing"
+        if not history.journal.read(inspection.newest_version, repository):
+            flaw += ", because it left this node during the audit"
+        yield Checked(repository, version, None, flaw)
+
+
+def _voters_at(history: History, repository: str, version: int) -> str:
+    """Returns the unverified digest of the voters that decided a version, or an empty string.
+    If the change has no certificate, or is missing, the following changes tell."""
+    spans = [range(version, version + 1), range(version + 1, HIGHEST)]
+    for row in history.rows(repository, spans):
+        with suppress(JournalRefused):
+            if row.certificate:
+                return read_certificate(row.certificate).voters
+            if handover := read_change(row.change).handover:
+                return handover.old.digest
+    return ""

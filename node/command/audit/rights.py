@@ -1,23 +1,32 @@
-"""Reconstructs the current accounts, rights and tokens from the history of changes."""
+"""Reconstructs the current accounts, rights and tokens from history, or from the present tags."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
+from itertools import islice
 from typing import Any
 
+from node.access.entries import decode_value, entry_of
 from node.access.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
 from node.access.records import (
     Group,
     Record,
+    RecordRefused,
     Removed,
     RepositoryRecord,
     User,
     collections_of,
+    decode,
     keys_of,
+    name_of,
     parts_of,
     tokens_of,
     with_fields,
 )
+from node.catalog.repositories import LIST_PREFIXES
+from node.client.disk_lists import RECORDS_PAGE, ReadBlobs
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.names import NameRefused
 
 EVERYBODY = "everybody"
 ALL_ACCOUNTS = "all"
@@ -28,30 +37,57 @@ class Rights:
     Skips unreadable changes, because the audit reports them separately."""
 
     def __init__(self) -> None:
-        self._records: dict[str, tuple[int, Record | None]] = {}
+        self._records: dict[str, Record] = {}
         self._made_ms: dict[str, int] = {}
         """The creation time of each token, by its hash."""
-        self._parts: dict[str, dict[str, tuple[int, Any]]] = {}
-        """The version and the value of each entry, by the ID of its part and by its key.
-        A removed entry has no value."""
+        self._parts: dict[str, dict[str, Any]] = {}
+        """The value of each entry, by the ID of its part and by its key."""
 
     def apply(self, changes: Iterable[RecordChange]) -> None:
+        """Applies changes in the order of their versions, and forgets what they remove."""
         for change in changes:
             if change.problem:
                 continue
-            version, _ = self._records.get(change.name, (0, None))
-            if change.version >= version:
-                self._records[change.name] = change.version, change.after
+            if change.after is None:
+                self._records.pop(change.name, None)
+                continue
+            self._records[change.name] = change.after
             for field, part in parts_of(change.after).items():
                 entries = self._parts.setdefault(part.id, {})
-                after = collections_of(change.after)[field]
-                for key in (*collections_of(change.before).get(field, ()), *after):
-                    entry_version, _ = entries.get(key, (0, None))
-                    if change.version >= entry_version:
-                        entries[key] = change.version, after.get(key)
-            for token in tokens_of(change.after).values():
-                made_ms = self._made_ms.get(token.sha256, change.at_ms)
-                self._made_ms[token.sha256] = min(change.at_ms, made_ms)
+                for key in collections_of(change.before).get(field, ()):
+                    entries.pop(key, None)
+                entries.update(collections_of(change.after)[field])
+            self._date_tokens(change)
+
+    def load(self, tags: Mapping[RefName, Oid], read: ReadBlobs) -> Iterator[RefName]:
+        """Reads the present tags, which do not say when a token was made.
+        Yields those that cannot be read."""
+        rest = (each for each in tags.items() if not each[0].startswith(LIST_PREFIXES))
+        while page := dict(islice(rest, RECORDS_PAGE)):
+            blobs = read(set(page.values()))
+            for tag, oid in page.items():
+                try:
+                    self._load(tag, blobs.get(oid, b""))
+                except NameRefused:
+                    pass  # the tag is neither a record nor an entry
+                except (RecordRefused, ValueError):
+                    yield tag
+
+    def _load(self, tag: RefName, blob: bytes) -> None:
+        if entry := entry_of(tag):
+            field, part, key = entry
+            self._parts.setdefault(part, {})[key] = decode_value(field, blob)
+        else:
+            self._records[name_of(tag)] = decode(name_of(tag), blob)
+
+    def _date_tokens(self, change: RecordChange) -> None:
+        kept = {token.sha256 for token in tokens_of(change.after).values()}
+        for sha256 in kept:
+            self._made_ms[sha256] = min(change.at_ms, self._made_ms.get(sha256, change.at_ms))
+        if not isinstance(change.after, Removed):  # a renamed account keeps its tokens
+            for token in tokens_of(change.before).values():
+                if token.sha256 not in kept:
+                    self._made_ms.pop(token.sha256, None)
 
     def accounts(self) -> Iterator[dict[str, Any]]:
         """Yields the accounts with their grants.
@@ -89,13 +125,12 @@ class Rights:
     def tokens(self, now_ms: int) -> Iterator[dict[str, Any]]:
         for holder, record in self._now().items():
             for name, token in sorted(tokens_of(record).items()):
-                made_ms = self._made_ms[token.sha256]
+                made_ms = self._made_ms.get(token.sha256)
                 end = token.expires_at or token.ends
                 yield {
                     "token": f"{holder}/{name}",
                     "may": " ".join((token.may, *token.refs)),
-                    "made": datetime.fromtimestamp(made_ms / 1000, UTC).date().isoformat(),
-                    "age_days": max(0, now_ms - made_ms) // 86_400_000,
+                    **_age(made_ms, now_ms),
                     "ends": end and end.isoformat(),
                     "made_by": token.by,
                 }
@@ -120,18 +155,22 @@ class Rights:
                 }
 
     def _now(self) -> Mapping[str, Record]:
-        return {
-            name: self._whole(record)
-            for name, (_, record) in sorted(self._records.items())
-            if record is not None
-        }
+        return {name: self._whole(record) for name, record in sorted(self._records.items())}
 
     def _whole(self, record: Record) -> Record:
         fields = {}
         for field, part in parts_of(record).items():
-            entries = sorted(self._parts[part.id].items())
-            fields[field] = {key: value for key, (_, value) in entries if value is not None}
+            fields[field] = dict(sorted(self._parts.get(part.id, {}).items()))
         return with_fields(record, fields)
+
+
+def _age(made_ms: int | None, now_ms: int) -> dict[str, Any]:
+    if made_ms is None:
+        return {"made": None, "age_days": None}
+    return {
+        "made": datetime.fromtimestamp(made_ms / 1000, UTC).date().isoformat(),
+        "age_days": max(0, now_ms - made_ms) // 86_400_000,
+    }
 
 
 def _state(record: User | Group) -> str:

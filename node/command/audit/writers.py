@@ -27,7 +27,9 @@ Line = Mapping[str, Any]
 class Writer(Protocol):
     def line(self, line: Line) -> None: ...
 
-    def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None: ...
+    def end(
+        self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
+    ) -> None: ...
 
 
 class Text:
@@ -53,7 +55,9 @@ class Text:
         )
         sys.stdout.write(printable(f"{columns}  {line['what']} {line['change']}".rstrip()) + "\n")
 
-    def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
+    def end(
+        self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
+    ) -> None:
         sys.stdout.write("\n")
         rows = [
             (_account(each), each["kind"], each["state"], ", ".join(each["rights"]))
@@ -93,9 +97,11 @@ class Json:
         sys.stdout.write(self._before + json.dumps(line))
         self._before = ",\n"
 
-    def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
+    def end(
+        self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
+    ) -> None:
         begun = "" if self._before == ",\n" else self._before
-        rest = {"accounts": [*accounts], "tokens": [*tokens], "disk": disk}
+        rest = {"accounts": [*accounts], "tokens": [*tokens], "disk": disk, "verified": verified}
         pieces = json_pieces(rest)
         sys.stdout.write(f"{begun}],\n{next(pieces)[1:]}")
         sys.stdout.writelines(pieces)
@@ -119,5 +125,7 @@ class Csv:
         writer = csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL)
         writer.writerow(cells)
 
-    def end(self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line) -> None:
+    def end(
+        self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
+    ) -> None:
         pass

@@ -1,17 +1,26 @@
-"""Queries for the commands that examine a copy of a journal. They do not verify row checksums."""
+"""Queries for the commands that examine a node's journal. Most do not verify row checksums."""
 
 import sqlite3
-from collections.abc import Iterable, Iterator
+from collections.abc import MutableMapping
+from contextlib import closing
 from typing import NamedTuple
 
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
+from node.protocol.model.quorum import VoterSet
+from node.protocol.model.refs import Ref, RefTable
+from node.protocol.model.table import MODULUS, entry_hash
 from node.protocol.recovery.incarnations import FIRST
-from node.storage.journal.tables.versions import all_packed
+from node.storage.journal import reads
+from node.storage.journal.tables import versions
+
+PAGE = 256
+PAGE_BYTES = 1024**2
 
 
 class ChangeRow(NamedTuple):
     """A change and its certificate, as they are stored."""
 
+    sequence: int
     repository: str
     version: int
     change: str
@@ -36,67 +45,63 @@ def has_history(db: sqlite3.Connection, repository: str) -> bool:
     return bool(db.execute(query, (repository,)).fetchone())
 
 
-def all_changes(db: sqlite3.Connection) -> Iterator[ChangeRow]:
-    """Yields the changes in order of arrival, except that a change always follows its base."""
-    _unpack(db)
-    return _rows(db, db.execute(_ORDER))
+def newest_versions(db: sqlite3.Connection, after: str) -> list[tuple[str, int]]:
+    """Returns the next repositories that have a register or history, each with its version."""
+    page: list[tuple[str, int]] = []
+    while len(page) < PAGE:
+        (following,) = db.execute(_NEXT, {"after": after}).fetchone()
+        if following is None:
+            break
+        page.append((following, newest_version(db, following)))
+        after = following
+    return page
 
 
-def changes_of(db: sqlite3.Connection, repository: str) -> Iterator[ChangeRow]:
-    """Yields one repository's changes in version order."""
-    _unpack(db)
-    return _rows(db, db.execute(_VERSIONS, (repository,)))
+def newest_version(db: sqlite3.Connection, repository: str) -> int:
+    (newest,) = db.execute(_NEWEST, {"repository": repository}).fetchone()
+    return min(max(newest or 0, 0), versions.HIGHEST)
 
 
-def change_at(db: sqlite3.Connection, repository: str, version: int) -> ChangeRow | None:
-    _unpack(db)
-    return next(_rows(db, [(repository, version)]), None)
+def changes(db: sqlite3.Connection, repository: str, span: range) -> list[ChangeRow]:
+    """Returns the first page of those changes of these versions that exist."""
+    page = []
+    size_bytes = 0
+    with closing(versions.rows(db, repository, span.start - 1, span.stop - 1)) as rows:
+        for row in rows:
+            page.append(
+                ChangeRow(row.sequence, repository, row.version, row.change, row.certificate)
+            )
+            size_bytes += row.text_bytes
+            if len(page) == PAGE or size_bytes > PAGE_BYTES:
+                break
+    return page
 
 
-def gaps(db: sqlite3.Connection) -> Iterator[tuple[str, int, int]]:
-    """Yields each repository that lacks changes, its version, and how many changes it has."""
-    _unpack(db)
-    return db.execute(_GAPS)
+def present_refs(
+    db: sqlite3.Connection,
+    repository: RepoId,
+    members: VoterSet,
+    oids: MutableMapping[RefName, Oid],
+) -> tuple[int, str]:
+    """Fills ``oids`` with the repository's refs, and returns its version and the digest of its
+    value (K6). Raises ``JournalDamaged``."""
+    oids.clear()
+    summed = RefTable()  # the digest needs only the sum, and the refs may not fit into memory
+    query = "SELECT name, oid, peeled FROM refs WHERE repository = ?"
+    for name, oid, peeled in db.execute(query, (repository,)):
+        oids[name] = oid
+        summed.sum = (summed.sum + entry_hash(name, Ref(oid, peeled))) % MODULUS
+    register = reads.load(db, repository, members, lambda *_: summed).register
+    return register.position.version, register.value
 
 
-def _rows(db: sqlite3.Connection, places: Iterable[tuple[str, int]]) -> Iterator[ChangeRow]:
-    for repository, version in places:
-        for change, certificate in db.execute(_ONE, (repository, version)):
-            yield ChangeRow(repository, version, change, certificate)
-
-
-def _unpack(db: sqlite3.Connection) -> None:
-    """Creates the ``changes`` view over plain and compressed history (K7) if needed.
-    SQLite backs it with a temporary file."""
-    if db.execute("SELECT 1 FROM sqlite_temp_schema WHERE name = 'changes'").fetchone():
-        return
-    db.execute("BEGIN")
-    db.execute(f"CREATE TEMP TABLE unpacked ({_COLUMNS})")
-    rows = (
-        (row.sequence, row.repository, row.version, row.change, row.certificate)
-        for row in all_packed(db)
-    )
-    db.executemany("INSERT INTO unpacked VALUES (?, ?, ?, ?, ?)", rows)
-    db.execute("CREATE INDEX temp.unpacked_by_version ON unpacked (repository, version, sequence)")
-    db.execute(
-        f"CREATE TEMP VIEW changes AS SELECT {_COLUMNS} FROM history UNION ALL SELECT "
-        f"{_COLUMNS} FROM unpacked"
-    )
-    db.execute("COMMIT")
-
-
-_COLUMNS = "sequence, repository, version, change, certificate"
-_ORDER = """
-    SELECT repository, version FROM changes GROUP BY repository, version
-    ORDER BY MAX(MAX(sequence)) OVER (PARTITION BY repository ORDER BY version),
-        repository, version"""
-"""Sorting by sequence alone would not do: a change that was downloaded late can have a lower
-sequence than its base."""
-_VERSIONS = "SELECT DISTINCT repository, version FROM changes WHERE repository = ? ORDER BY version"
-_ONE = "SELECT change, certificate FROM changes WHERE repository = ? AND version = ?"
-_GAPS = """
-    SELECT repository, MAX(newest) AS latest, SUM(there) AS found FROM (
-        SELECT repository, MAX(version) AS newest, COUNT(DISTINCT version) AS there
-        FROM changes GROUP BY repository
-        UNION ALL SELECT repository, version, 0 FROM registers
-    ) GROUP BY repository HAVING found < latest ORDER BY repository"""
+_NEXT = """
+    SELECT MIN(repository) FROM (
+        SELECT MIN(repository) AS repository FROM registers WHERE repository > :after
+        UNION ALL SELECT MIN(repository) FROM history WHERE repository > :after
+        UNION ALL SELECT MIN(repository) FROM history_blocks WHERE repository > :after)"""
+_NEWEST = """
+    SELECT MAX(version) FROM (
+        SELECT version FROM registers WHERE repository = :repository
+        UNION ALL SELECT MAX(version) FROM history WHERE repository = :repository
+        UNION ALL SELECT MAX(last_version) FROM history_blocks WHERE repository = :repository)"""

@@ -15,7 +15,15 @@ from functools import partial
 from itertools import takewhile
 
 from node.ports.errors import DamagedPart, DiskRefused, HistorySkipped, JournalDamaged, StorageError
-from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
+from node.ports.journal import (
+    Changed,
+    Committed,
+    DatedPage,
+    Held,
+    Identity,
+    Loaded,
+    TransactionRecord,
+)
 from node.protocol.consensus.acceptor import (
     AcceptorRecord,
     CommitOp,
@@ -326,6 +334,14 @@ class MemoryJournal:
             raise HistorySkipped(repository, since + 1)
         versions = takewhile(row.history.__contains__, range(since + 1, since + 1 + limit))
         return tuple(row.history[version] for version in versions)
+
+    async def dated(self, repository: RepoId, after: str, before: str) -> DatedPage:
+        spans = [
+            (repository, range(version, version + 1))
+            for version, entry in (self._rows.get(repository) or Row()).history.items()
+            if any(after < txn < before for txn in entry.change.txns)
+        ]
+        return DatedPage(spans, None)
 
     async def skipped(self, repository: RepoId) -> range:
         return (self._rows.get(repository) or Row()).skipped

@@ -258,7 +258,7 @@ class FakeService:
         return Edited(await self.edit(by, patch))
 
     async def page(
-        self, since: int, limit: int, consistency: Consistency, at_least: int = 0
+        self, since: int, limit: int, consistency: Consistency, at_least: int = 0, period=None
     ) -> AccessLogPage:
         self._called(f"access log {consistency.value}")
         found = [each for each in self.access_changes if each.version > since]

@@ -188,7 +188,7 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
         assert for_logs(drop.after) == {"total": {"grants": 110}}
         assert [concerns(edit, name) for name in ("p1", "p2", "p3")] == [True, True, False]
         rights = Rights()
-        rights.apply(reversed(changes))
+        rights.apply(changes)
         given = {each["account"]: each["rights"] for each in rights.accounts()}
         assert [given[name] for name in ("p1", "p2", "p3")] == [
             [],

@@ -8,7 +8,7 @@ like any other missing versions.
 
 import heapq
 import sqlite3
-from collections.abc import Generator, Iterator
+from collections.abc import Generator
 from contextlib import closing
 from operator import attrgetter
 
@@ -63,12 +63,6 @@ def packed_at(db: sqlite3.Connection, repository: str, version: int) -> HistoryR
             RepoId(repository), DamagedPart.HISTORY, "a block of old history is corrupt", version
         )
     return None
-
-
-def all_packed(db: sqlite3.Connection) -> Iterator[HistoryRow]:
-    """Yields the compressed rows of all repositories, in no particular order."""
-    for found in db.execute(f"SELECT {blocks.COLUMNS} FROM history_blocks"):
-        yield from Block._make(found).rows()
 
 
 def thaw(db: sqlite3.Connection, repository: str, version: int) -> None:

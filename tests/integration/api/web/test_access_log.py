@@ -2,7 +2,7 @@
 
 import re
 from collections.abc import AsyncIterator
-from datetime import timedelta
+from datetime import datetime, timedelta
 from html import unescape
 from pathlib import Path
 from unittest.mock import AsyncMock
@@ -12,6 +12,7 @@ import pytest
 from api.web.admin import log
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
+from node.client.repositories import next_page
 from node.ports.errors import HistorySkipped
 from node.protocol.model.names import RepositoryName
 from node.service.admin import access_log
@@ -179,3 +180,35 @@ async def test_the_log_follows_renames_but_a_transfer_reveals_nothing(here: WebS
 
     await rename("corp/site", "eve/site")
     assert {record for _, record in await entries(eve)} == {"eve", "eve/site"}
+
+
+async def test_a_wrong_clock_hides_no_change_without_a_warning(
+    here: WebSite, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    boss = await here.account("boss", admin=True)
+    env = here.service.edits._writer._env
+    years = [2020] * 3 + [2022] + [2020] * 12 + [2022] * 2 + [2023] * 3
+    for number, year in enumerate(years):
+        at_ms = int(datetime.fromisoformat(f"{year}-06-01T00:00Z").timestamp()) * 1000
+        with monkeypatch.context() as patch:
+            patch.setattr(env.clock, "wall_ms", lambda at_ms=at_ms: at_ms)
+            patch.setattr(env.entropy, "txn_id", f"{year}0601-{number:020}".__str__)
+            await here.edit({f"u{number}": {"kind": "user"}})
+
+    headers = {"Authorization": f"Bearer {boss.token}"}
+    path = "/access/log?from=2022-01-01T01:00:00%2B01:00&before=2023-01-01&limit=1"
+    pages = []
+    while path:
+        answer = await ask(boss.app, "GET", path, headers=headers)
+        pages.append(answer.json)
+        path = next_page(answer.headers.get("link", ""))
+    assert [each["record"] for page in pages for each in page["changes"]] == ["u3", "u16", "u17"]
+    assert len(pages) < len(years)
+    (note,) = (note for page in pages for note in page.get("notes", ()))
+    assert "back from 2022-06-01 00:00 to 2020-06-01 00:00" in note
+
+    days = "from=2022-01-01&to=2022-12-31"
+    assert [record for _, record in await entries(boss, days)] == ["u17", "u16", "u3"]
+    assert note in await boss.reads(f"/-/admin/log?{days}")
+    monkeypatch.setattr(access_log, "INDEX_PAGES_MAX", 0)
+    assert "too long to search" in await boss.reads(f"/-/admin/log?{days}")

@@ -17,9 +17,11 @@ from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.command.audit.audit import records_of
+from node.command.audit.history import History
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text
-from node.command.integrity.journals import copied
+from node.command.integrity.journals import reading
+from node.common.period import Period
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal
@@ -121,8 +123,8 @@ def test_only_entries_that_match_the_filters_are_shown(
     assert whats(account="bob") == ["bob", NAME.key]
     assert whats(repository=NAME.key) == [NAME.key, "repository", MAIN]
     pushed_ms = recorded.entries[-1].change.requests[0].at_ms
-    assert whats(since_ms=pushed_ms) == [MAIN]
-    assert MAIN not in whats(until_ms=pushed_ms)
+    assert whats(period=Period(since_ms=pushed_ms)) == [MAIN]
+    assert MAIN not in whats(period=Period(until_ms=pushed_ms))
 
 
 PUSH = "repository = 'alice/project' AND version = 2"
@@ -224,10 +226,10 @@ def test_unexpected_voter_sets_must_be_trusted_explicitly(recorded: Recorded, di
     """Otherwise the owner of one machine could forge changes that only their own node has
     signed."""
     fewer = recorded.config.model_copy(update={"members": recorded.config.members[:2]})
-    with copied(disk) as db:
-        assert all("--members" in each.flaw for each in Proofs(fewer).changes(db))
+    with reading(disk) as journal:
+        assert all("--members" in each.flaw for each in Proofs(fewer).changes(History(journal)))
         more = Proofs(recorded.config, [["node-1"]])
-        assert not any(each.flaw for each in more.changes(db))
+        assert not any(each.flaw for each in more.changes(History(journal)))
 
 
 def test_the_audit_supports_text_and_csv_output(

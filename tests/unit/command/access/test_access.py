@@ -545,7 +545,7 @@ def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Captur
     node.answer(
         "GET /access/log?since=1&limit=100&account=bob", 200, {"changes": last, "next": None}
     )
-    assert len(log.show(node.url, "bob", Output())) == 8
+    log.show(node.url, "bob", Output())
     lines = [line.rstrip() for line in capsys.readouterr().out.splitlines()]
     assert lines[1] == "2027-06-01 08:15:30  ada/laptop  bob       added a user"
     assert [line[43:] for line in lines[2:]] == [

@@ -11,8 +11,11 @@ from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.command.audit.audit import proofs_for
 from node.command.audit.cluster import list_blobs
+from node.command.audit.history import History
 from node.command.audit.writers import Json
-from node.command.integrity.journals import copied
+from node.command.integrity.journals import reading
+from node.common import period
+from node.common.period import Period
 from node.config import Config
 from tests.support.audit import Recorded, keep, lines, run
 from tests.support.in_process.partial_copies import Placed
@@ -104,6 +107,24 @@ def test_the_audit_does_not_trust_founder_keys_read_from_the_audited_disk(
         }
     )
     proofs = proofs_for(config, recorded.nodes)
-    with copied(tmp_path) as db:
-        proofs.read_lists(db, lambda oids: recorded.blobs)
-        assert {not each.flaw for each in proofs.changes(db)} == {proven}
+    with reading(tmp_path) as journal:
+        history = History(journal)
+        proofs.read_lists(history, lambda oids: recorded.blobs)
+        assert {not each.flaw for each in proofs.changes(history)} == {proven}
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+def test_an_audit_of_a_period_verifies_the_handovers_before_it(
+    recorded, tmp_path, capsys, monkeypatch, is_forged
+):
+    entries = [
+        replace(each, certificate=replace(each.certificate, votes=()))
+        if is_forged and each.change.handover
+        else each
+        for each in recorded.entries
+    ]
+    asyncio.run(keep(entries, tmp_path))
+    monkeypatch.setattr(period, "NEIGHBORS", 1)
+    flaws = run(recorded, tmp_path, Json(), period=Period(since_ms=2**45))
+    assert bool(flaws) == is_forged
+    assert ("all of its history" in capsys.readouterr().err) == is_forged
