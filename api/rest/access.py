@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Iterable
+from datetime import datetime
 from itertools import islice
 from typing import Annotated, Any, Literal
 
@@ -55,6 +56,7 @@ from node.answers.access import (
     WhoAmI,
 )
 from node.answers.outcomes import Unsettled
+from node.common.period import Period
 from node.common.text.access_records import shown_change
 from node.config import Config
 from node.facade import Service
@@ -67,6 +69,10 @@ from node.service.routing import to_first_voter
 Account = Annotated[
     str | None, Query(max_length=64, description="Show only changes made by or to this account.")
 ]
+FromTime = Annotated[
+    datetime | None, Query(alias="from", description="Show only changes from this time on.")
+]
+BeforeTime = Annotated[datetime | None, Query(description="Show only changes before this time.")]
 OneAccount = Annotated[
     str | None,
     Query(max_length=64, description="Show only this account, and what everybody may do."),
@@ -215,7 +221,7 @@ class AccessRoutes:
             self.log,
             "readAccessLog",
             log_page,
-            query=["account", "since", "limit"],
+            query=["account", "since", "limit", "from", "before"],
         )
         add(
             "PATCH",
@@ -302,11 +308,15 @@ class AccessRoutes:
         account: Account = None,
         since: Since = 0,
         limit: HistoryLimit = 100,
+        start: FromTime = None,
+        before: BeforeTime = None,
     ) -> Response:
         """List who changed which record, and when. Only records that the caller may edit are shown.
         A page may be empty."""
         about = None if account is None else check_owner(account)
-        page = await self._service.access_log.page(since, limit, fresh.consistency, fresh.at_least)
+        page = await self._service.access_log.page(
+            since, limit, fresh.consistency, fresh.at_least, Period.of(start, before)
+        )
         if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
             await self._service.access.try_refresh()  # the account may just have been renamed
         names = self._service.access.state.all_names(about) if about else ()
@@ -316,9 +326,12 @@ class AccessRoutes:
         sees_hashes = is_admin(self._service.access, request)
         listed = [_change(each, hashes=sees_hashes) for each in visible]
         shown = AccessLog(changes=listed, next=page.next)
+        if page.notes:
+            shown["notes"] = list(page.notes)
         if page.next is None:
             return answer(shown)
-        headers = link_next(request, since=page.next, limit=limit, account=about or None)
+        times = {"from": time_text(start), "before": time_text(before)}
+        headers = link_next(request, since=page.next, limit=limit, account=about or None, **times)
         return answer(shown, headers=headers)
 
     async def of_repository(

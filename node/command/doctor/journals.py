@@ -5,7 +5,7 @@ import sqlite3
 from pathlib import Path
 
 from node.checks.check import Check
-from node.command.integrity.journals import copied
+from node.command.integrity.journals import copied, reading
 from node.command.local.home import Cluster
 from node.ports.errors import StorageError
 from node.protocol.recovery.epochs import MemberState
@@ -43,8 +43,8 @@ def _has_rejoined(data: Path) -> bool:
     """Whether the node has rejoined.
     If so, it has recovered its data from its peers and no longer needs the old journal."""
     try:
-        with copied(data) as db:
-            return inspection.has_rejoined(db)
+        with reading(data) as journal:
+            return journal.read(inspection.has_rejoined)
     except _UNREADABLE:
         return False
 

@@ -42,7 +42,15 @@ from node.ports.errors import (
     OutOfResources,
     StorageError,
 )
-from node.ports.journal import Changed, Committed, Held, Identity, Loaded, TransactionRecord
+from node.ports.journal import (
+    Changed,
+    Committed,
+    DatedPage,
+    Held,
+    Identity,
+    Loaded,
+    TransactionRecord,
+)
 from node.protocol.consensus.acceptor import AcceptorRecord, CommitOp, Op, SnapshotOp, WriteVerdict
 from node.protocol.consensus.set_aside import SetAside
 from node.protocol.messages import HistoryEntry, InlinePack, Moved, Summary
@@ -71,6 +79,7 @@ from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
 from node.storage.journal.startup.recovery import check_access, open_checked
 from node.storage.journal.tables import departures, skipped, unrestored
+from node.storage.journal.tables.dated import dated
 from node.storage.journal.tables.epochs import SqliteEpochs, rewrite_unchanged
 from node.storage.journal.tables.followed import SqliteFollowed
 from node.storage.journal.tables.named_files import count_removals
@@ -426,6 +435,11 @@ class SqliteJournal:
     async def history(self, repository: RepoId, since: int, limit: int) -> tuple[HistoryEntry, ...]:
         return await self._query_history(
             lambda db: reads.history(db, repository, since, limit), repository
+        )
+
+    async def dated(self, repository: RepoId, after: str, before: str) -> DatedPage:
+        return await self._query_history(
+            lambda db: dated(db, after, before, repository), repository
         )
 
     async def skipped(self, repository: RepoId) -> range:
