@@ -12,6 +12,7 @@ import struct
 import subprocess
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from datetime import UTC, datetime
 from hashlib import sha1
 from pathlib import Path
@@ -25,7 +26,6 @@ from node.access.reporters import ReportedRights
 from node.catalog.repositories import decode_entry, entry_tag
 from node.client.disk_lists import ReadBlobs
 from node.command.drill.push import commit
-from node.protocol.consensus.batch import _change
 from node.protocol.levels import HIGHEST
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
@@ -157,8 +157,10 @@ class FarmChanges:
         txn = f"{datetime.fromtimestamp(self._at_ms / 1000, UTC):%Y%m%d}-{self._hex(10)}"
         node = self._chance.choice(register.voters.nodes)
         request = Request(txn, actor, node, self._at_ms, marked=register.marked, **fields)
-        change = _change(register, kind, (request,))
-        self.registers[name] = register.applied(change)
+        parts = (name, register.position, kind, (request,))
+        after = register._after(Change(*parts), register.position)
+        change = Change(*parts, value=after.value)
+        self.registers[name] = replace(after, position=change.position)
         return change
 
     def _tip(self, name: str, ref: str) -> str:
