@@ -5,10 +5,11 @@ import json
 import sqlite3
 from contextlib import closing
 from datetime import UTC, datetime, timedelta
-from unittest.mock import Mock
+from unittest.mock import Mock, patch
 
 import pytest
 
+from node.access import parts
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.command.audit import audit
@@ -54,7 +55,9 @@ async def live(recorded):
 @pytest.fixture(scope="module")
 def recorded():
     made = Recorded()
-    live(made)
+    with patch.object(parts, "INLINE_MAX", 2):
+        live(made)
+    assert any(b'"parts"' in blob for blob in made.blobs.values())
     return made
 
 
