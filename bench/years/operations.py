@@ -52,7 +52,11 @@ def pages(aged: AgedCluster) -> Figures:
     token = git_credentials.secrets(aged.home)[0]
     url = cluster.node(1).url
     fetch = partial(urllib3.request, timeout=PATIENCE_S, redirect=False)
-    form = {"Origin": url, "Content-Type": "application/x-www-form-urlencoded"}
+    form = {
+        "Accept": "text/html",
+        "Origin": url,
+        "Content-Type": "application/x-www-form-urlencoded",
+    }
     signed_in = fetch("POST", f"{url}/-/sign-in", body=f"token={token}", headers=form)
     headers = {"Accept": "text/html", "Cookie": signed_in.headers["set-cookie"].partition(";")[0]}
     with measuring(cluster, 1) as figures:
