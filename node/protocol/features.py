@@ -67,6 +67,8 @@ class Feature(Enum):
     BACKUP_SCHEDULES = 6, "backup schedules that the cluster stores and runs"
     PUSH_MIRRORS = 6, "push mirrors"
 
+    DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
+
     def __init__(self, level: int, description: str) -> None:
         self.level = level
         self.description = description
