@@ -304,7 +304,7 @@ class Lost:
     The receiver's copy counts as complete without it."""
 
     versions: tuple[int, int] = (0, 0)
-    """A range of skipped history."""
+    """A range of skipped history. In ``MakeCopy``, it includes what may follow the handover."""
     files: tuple[Digest, ...] = ()
 
 

@@ -1,16 +1,18 @@
-"""Downloads the history skipped by snapshots (K10). Runs in the background, one repository at a
-time.
+"""Downloads the history skipped by snapshots (K10). Runs in the background. Repositories take
+turns, so that a long history does not hold up the newest changes of the others.
 
 The download works backwards from the newest version, because each change contains the digest that
 verifies its predecessor.
 """
 
 import asyncio
+import math
 from contextlib import suppress
 
 import structlog
 
 from node.common.backoff import Backoff
+from node.common.bounded_dict import BoundedDict
 from node.maintenance.repair.sources import (
     HISTORY_PAGE,
     Unrepaired,
@@ -29,6 +31,9 @@ from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 
 KEYS_PAGE = 256
+TURN_PAGES = 64
+"""The number of pages that one repository downloads in a turn."""
+REMEMBERED_MAX = 4096
 CHECKED_AT_ONCE = 8
 """How many certificates are verified before yielding to the event loop."""
 LOGGED_MAX = 10
@@ -36,6 +41,10 @@ LOGGED_MAX = 10
 RETRY = Backoff(1.0, 30.0)
 """The pause after a failed download round.
 It doubles up to a low cap, because the missing history is under-replicated."""
+
+KnownVoters = dict[RepoId, tuple[Position, VoterSet]]
+"""The voters at the position where each download stands.
+Finding them again would read all later history."""
 
 log = structlog.get_logger()
 
@@ -57,6 +66,9 @@ class Backfill:
         self._transfers = transfers
         self._replicas = replicas
         self._complete = False
+        self._unfinished = False
+        """Whether a repository has used up its turn, and needs another."""
+        self._known: KnownVoters = BoundedDict(REMEMBERED_MAX)
 
     @property
     def complete(self) -> bool:
@@ -99,54 +111,86 @@ class Backfill:
 
     async def _round(self) -> bool:
         """Backfills every repository. Returns false if any repository needs a retry."""
-        failed = 0
+        failed: set[RepoId] = set()
+        refused: set[RepoId] = set()
+        clock = self._env.clock
+        retry_at = clock.now() + RETRY.longest_s
+        self._unfinished = True
+        while self._unfinished:
+            self._unfinished = False
+            if clock.now() >= retry_at:
+                retry_at = clock.now() + RETRY.longest_s
+                failed.clear()
+            await self._give_turns(failed, refused)
+        return not failed
+
+    async def _give_turns(self, failed: set[RepoId], refused: set[RepoId]) -> None:
+        """Gives a turn to each repository that is in neither set, and adds those that fail."""
         after = ""
         while self._replicas.open:
             page = await self._storage.journal.with_skipped(after, KEYS_PAGE)
             if not page:
                 break
             for repository in page:
+                if repository in failed or repository in refused:
+                    continue
                 if self._cluster.catalog.is_abandoned(repository):
                     # A recovery has abandoned this repository's history.
                     self._transfers.unfilled.pop(repository, None)
                     continue
                 if self._storage.fence.unrestored(repository):
-                    failed += 1
+                    failed.add(repository)
                     continue
                 try:
                     self._replicas.check()
-                    await fill(self._env, self._storage, self._cluster, repository)
-                    self._transfers.unfilled.pop(repository, None)
+                    await self._turn(repository)
                 except HistoryRefused as error:
+                    refused.add(repository)
                     # On failure, the next round finds the repository again.
                     with suppress(NodeError):
                         replica = await self._replicas.get(repository)
                         replica.alarm(str(error), set_aside=True)
                 except NodeError as error:
-                    failed += 1
+                    failed.add(repository)
                     self._transfers.unfilled[repository] = None
-                    if failed <= LOGGED_MAX:
+                    if len(failed) <= LOGGED_MAX:
                         log.warning(
                             "skipped history not learned yet",
                             repository=repository,
                             error=str(error),
                         )
             after = page[-1]
-        return not failed
+
+    async def _turn(self, repository: RepoId) -> None:
+        storage = self._storage
+        await fill(self._env, storage, self._cluster, repository, self._known, TURN_PAGES)
+        self._transfers.unfilled.pop(repository, None)
+        if await storage.journal.skipped(repository):
+            self._unfinished = True
+        else:
+            self._known.pop(repository, None)
 
 
 async def fill(
-    env: Environment, storage: Storage, cluster: ClusterView, repository: RepoId
+    env: Environment,
+    storage: Storage,
+    cluster: ClusterView,
+    repository: RepoId,
+    known: KnownVoters,
+    pages_max: float = math.inf,
 ) -> None:
-    """Downloads the repository's skipped history.
+    """Downloads up to ``pages_max`` pages of the repository's skipped history.
 
     Raises:
         Unrepaired: no reachable peer has the next part.
         HistoryRefused: the snapshot does not follow from this node's earlier history.
     """
     journal = storage.journal
-    known: tuple[int, VoterSet] | None = None
+    pages = 0
     while skipped := await journal.skipped(repository):
+        if pages >= pages_max:
+            return
+        pages += 1
         storage.fence.check()
         began_at = env.clock.now()
         found = await journal.history(repository, skipped.stop - 1, 1)
@@ -154,9 +198,8 @@ async def fill(
             return  # the copy was deleted meanwhile
         (above,) = found
         version = above.change.base.version
-        if known and known[0] == version:
-            voters = known[1]
-        else:
+        position, voters = known.get(repository, (None, None))
+        if voters is None or position != above.change.base:
             voters = await voters_at(storage.journal, cluster, repository, version)
         count = min(len(skipped), HISTORY_PAGE)
         entries, voters = await _download(
@@ -164,7 +207,7 @@ async def fill(
         )
 
         lowest = entries[0].change.base
-        known = lowest.version, voters
+        known[repository] = lowest, voters
         if lowest.version and lowest.version not in skipped:
             below = await journal.history(repository, lowest.version - 1, 1)
             if below and below[0].change.position != lowest:

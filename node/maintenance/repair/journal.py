@@ -81,7 +81,7 @@ class JournalRepair:
         """Backfills the history that a snapshot skipped, because rebuilding the register requires
         the full history."""
         try:
-            await fill(self._env, self._storage, self._cluster, repository)
+            await fill(self._env, self._storage, self._cluster, repository, known={})
         except HistoryRefused as error:
             raise Unrepaired(str(error)) from error
 

@@ -1,8 +1,14 @@
 """The steps of a move: the new voters copy the repository, the old voters hand over, and the
-replaced voter drops its copy."""
+replaced voter drops its copy.
+
+A majority of the new voters must have all history (P3). If the staying voters are such a majority,
+the newcomer votes as soon as it has the recent history, and backfills the rest (K10). The replaced
+voter keeps its copy until then (P13).
+"""
 
 import asyncio
 from contextlib import suppress
+from dataclasses import replace
 
 import structlog
 
@@ -11,16 +17,17 @@ from node.placement.moves.incoming_copies import ANSWER_S
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.messages import CheckCopy, MakeCopy, Moved, Query
+from node.protocol.features import Feature
+from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy, Moved, Query
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.handover import Handover
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.ids import ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.reads.barrier import moved
 from node.protocol.repack import size_of
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
-from node.replica.readiness import lost_here
+from node.replica.readiness import lost_here, shortfall
 from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
@@ -29,6 +36,8 @@ NEAR = 8
 """Copying ends when the new voter is fewer than this many changes behind."""
 ROUNDS_MAX = 8
 """Copying also ends after this many attempts."""
+RECENT_VERSIONS = 4096
+"""The history that a new voter needs at once. The search for a repeated push reads this far."""
 KEEP_S = 5.0
 """How long a copy is kept after being prepared for a handover.
 The handover must be proposed within this time."""
@@ -38,6 +47,10 @@ log = structlog.get_logger()
 
 class NotMoved(NodeError):
     """A step of the move failed, and can be retried."""
+
+
+class Backfilling(NotMoved):
+    """The old copy is still needed, only because a voter is downloading old history."""
 
 
 class Handovers:
@@ -118,6 +131,7 @@ class Handovers:
             each.file.size_bytes for each in register.files.values() if not each.file.upload
         )
         holders = (self._env.config.me, *register.voters.others(self._env.config.me))
+        deferred = await self._deferred_versions(repository, new)
         while rounds < ROUNDS_MAX:
             if (
                 self._cluster.nodes.version != new.nodes_version
@@ -127,6 +141,8 @@ class Handovers:
                     "cannot finish the move: the node list or the voters have changed meanwhile"
                 )
             lost = await lost_here(self._storage, self._activity, register)
+            if deferred > lost.versions[1]:
+                lost = replace(lost, versions=(1, deferred))
             message = MakeCopy(repository, register.position, holders, size, urgent, lost)
             state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._replicas.get(repository)).register
@@ -137,6 +153,27 @@ class Handovers:
             if register.position.version - state.committed.version < NEAR:
                 return
             rounds += 1
+
+    async def _deferred_versions(self, repository: RepoId, new: VoterSet) -> int:
+        """Returns the version below which a newcomer may backfill after the handover, or 0."""
+        replica = await self._replicas.get(repository)
+        position = replica.register.position
+        if not self._may_defer(position.version):
+            return 0
+
+        async def is_whole(node: NodeId) -> bool:
+            if node == self._env.config.me:
+                return not await shortfall(self._storage, replica, position.version, Lost())
+            state = await self._state_of(node, CheckCopy(repository, position), replica.voters)
+            return not state.missing
+
+        staying = [node for node in replica.voters.nodes if node in new.nodes]
+        whole = await asyncio.gather(*map(is_whole, staying))
+        return position.version - RECENT_VERSIONS if sum(whole) >= new.majority else 0
+
+    def _may_defer(self, version: int) -> bool:
+        level = self._storage.journal.levels.current.active
+        return version > RECENT_VERSIONS and Feature.DEFERRED_HISTORY.allowed_at(level)
 
     # ------------------------------------------------------------ after a handover
 
@@ -153,7 +190,8 @@ class Handovers:
         copy is still needed.
 
         For ``gitquorum/access``, nothing is deleted. The method only confirms that a majority no
-        longer needs this copy (P8).
+        longer needs this copy (P8). If a voter may have deferred its history, a majority is not
+        enough, because this node can be removed afterwards.
         """
         replica = await self.current(repository)
         register = replica.register
@@ -164,13 +202,17 @@ class Handovers:
 
         lost = await lost_here(self._storage, self._activity, register)
         question = CheckCopy(repository, register.position, thorough=True, lost=lost)
-        answers = await asyncio.gather(
-            *(self._lack(node, question, voters) for node in voters.nodes)
+        states = await asyncio.gather(
+            *(self._state_of(node, question, voters) for node in voters.nodes)
         )
-        lacks = [answer for answer in answers if answer]
-        needed = voters.majority if kept else len(voters.nodes)
-        if len(voters.nodes) - len(lacks) < needed:
-            raise NotMoved(f"the old copy cannot be deleted yet: {'; '.join(lacks)}")
+        lacking = [state for state in states if state.missing]
+        needed = len(voters.nodes)
+        if kept and not self._may_defer(register.position.version):
+            needed = voters.majority
+        if len(voters.nodes) - len(lacking) < needed:
+            failure = Backfilling if all(state.copying for state in lacking) else NotMoved
+            reasons = "; ".join(state.missing for state in lacking)
+            raise failure(f"the old copy cannot be deleted yet: {reasons}")
         if kept:
             return True
 
@@ -181,15 +223,16 @@ class Handovers:
             log.info("replaced copy deleted", repository=repository, voters=list(voters.nodes))
         return dropped
 
-    async def _lack(self, node: NodeId, question: CheckCopy, voters: VoterSet) -> str:
+    async def _state_of(self, node: NodeId, question: CheckCopy, voters: VoterSet) -> CopyState:
+        """Asks a voter about its copy. A copy counts as incomplete if there is no answer."""
         if node not in self._cluster.peers.others - self._cluster.peers.silent:
-            return f"{node} is unreachable"
+            return CopyState(voters, ORIGIN, f"{node} is unreachable")
         try:
             state = await self._cluster.peers.request(node, question, timeout_s=REQUEST_TIMEOUT_S)
         except TransportError as error:
-            return str(error)
+            return CopyState(voters, ORIGIN, str(error) or type(error).__name__)
         if state.missing:
-            return f"{node}: {state.missing}"
+            return replace(state, missing=f"{node}: {state.missing}")
         if state.voters != voters:
-            return f"{node}: it knows a different voter set"
-        return ""
+            return replace(state, missing=f"{node}: it knows a different voter set")
+        return state

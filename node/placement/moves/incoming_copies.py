@@ -83,7 +83,13 @@ class IncomingCopies:
         missing = await shortfall(self._storage, replica, version, message.lost)
         if message.thorough and not missing:
             missing = await self._check_thoroughly(replica, message.lost)
-        return _state(replica, missing)
+        copying = bool(missing) and await self._is_backfilling(replica)
+        return _state(replica, missing, copying=copying)
+
+    async def _is_backfilling(self, replica: ReplicaHost) -> bool:
+        if replica.aside or replica.repository in self._activity.transfers.unfilled:
+            return False
+        return bool(await self._storage.journal.skipped(replica.repository))
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:
         """Also checks old history and the files on disk, because another node may delete its copy

@@ -24,7 +24,7 @@ from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.config import Config
-from node.placement.moves.handovers import Handovers
+from node.placement.moves.handovers import Backfilling, Handovers
 from node.placement.moves.plan import NextVoters, Urgency, next_step
 from node.placement.moves.read_replicas import ReadReplicas
 from node.ports.errors import NodeError
@@ -79,6 +79,7 @@ class _Failure(NamedTuple):
     retry_at: float
     pause_s: float
     reason: str
+    """Empty if the job only waits for another node's progress."""
 
 
 class _View:
@@ -351,7 +352,8 @@ class Rebalancer:
     def _plan(self, job: _Job, due_at: float, tally: _Tally) -> None:
         if failure := self._failures.get(job.repository):
             due_at = max(due_at, failure.retry_at)
-            if failure.pause_s > RETRY.first_s:  # a first failure is usually a lost race
+            # A first failure is usually a lost race.
+            if failure.reason and failure.pause_s > RETRY.first_s:
                 tally.problem = (
                     f"{reference_in(self._cluster.catalog.lists, job.repository)}: {failure.reason}"
                 )
@@ -430,10 +432,10 @@ class Rebalancer:
         earlier = self._failures.get(repository)
         ours = not isinstance(error, NodeError)
         pause_s = RETRY.after(earlier.pause_s) if earlier else RETRY.first_s
-        self._failures[repository] = _Failure(
-            self._env.clock.now() + pause_s, pause_s, str(error)[:500]
-        )
-        if (earlier or ours) and self._warnings.admits():
+        waits = isinstance(error, Backfilling)
+        reason = "" if waits else str(error)[:500]
+        self._failures[repository] = _Failure(self._env.clock.now() + pause_s, pause_s, reason)
+        if not waits and (earlier or ours) and self._warnings.admits():
             log.warning(
                 "repository not moved", repository=repository, reason=str(error), exc_info=ours
             )

@@ -6,10 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from node.config import Config
-from node.ports.errors import ReadUnavailable, TransportError
+from node.ports.errors import HistorySkipped, ReadUnavailable, TransportError
 from node.protocol.messages import History, HistoryEntry, Query, Status
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.quorum import VoterSet
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
 from node.service.read.reads import Reads
@@ -77,21 +78,36 @@ class Inspector:
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)
         since = since if earlier else max(since, replica.register.deleted_at_version)
-        return await self._storage.journal.history(name.key, since, limit)
+        try:
+            return await self._storage.journal.history(name.key, since, limit)
+        except HistorySkipped:
+            # This node is still backfilling (K10), which takes long if the history is long.
+            with suppress(ReadUnavailable):
+                entries = await self._ask_voters(name.key, replica.voters, since, limit)
+                if entries:
+                    return entries
+            raise
 
     async def _history_of_voter(
         self, repository: RepoId, since: int, limit: int, earlier: bool
     ) -> Sequence[HistoryEntry]:
         """Reads history from a voter.
         Used for requests about several repositories, which cannot be forwarded."""
-        locator = self._cluster.locator
-        found = await locator.find(repository)
+        found = await self._cluster.locator.find(repository)
         if not earlier:
             since = max(since, found.deleted_at_version)
+        return await self._ask_voters(repository, found.voters, since, limit)
+
+    async def _ask_voters(
+        self, repository: RepoId, voters: VoterSet, since: int, limit: int
+    ) -> Sequence[HistoryEntry]:
+        """Returns the page of the first voter that has not skipped these versions."""
         question = History(repository, since, limit, with_packs=False)
-        for voter in locator.ranked(repository, found.voters.others(self._config.me)):
+        for voter in self._cluster.locator.ranked(repository, voters.others(self._config.me)):
             with suppress(TransportError):
-                return (await self._cluster.peers.request(voter, question, timeout_s=2.0)).entries
+                page = await self._cluster.peers.request(voter, question, timeout_s=2.0)
+                if page.entries or page.committed.version <= since:
+                    return page.entries
         raise ReadUnavailable("no node that stores this repository is reachable; try again")
 
     async def size_bytes(self, name: RepositoryName) -> int:

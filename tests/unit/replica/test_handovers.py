@@ -5,7 +5,10 @@ import asyncio
 
 import pytest
 
+from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
+from node.maintenance.repair import backfill
+from node.placement.moves import handovers
 from node.placement.moves.handovers import NotMoved
 from node.ports.errors import DamagedPart, JournalDamaged, NotAVoter, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
@@ -135,6 +138,86 @@ async def test_a_node_does_not_become_a_voter_before_its_copy_is_complete(monkey
         assert cluster.voters().number == 0
         cluster.heal()
         await cluster.wait_for(lambda: cluster.voters().number == 1)
+
+
+async def with_old_history(cluster, monkeypatch):
+    """Makes all but two versions count as old, and withholds the first one from the backfill until
+    the returned event is set."""
+    monkeypatch.setattr(snapshot, "FAR", 0)
+    monkeypatch.setattr(handovers, "RECENT_VERSIONS", 2)
+    monkeypatch.setattr(backfill, "HISTORY_PAGE", 1)
+    monkeypatch.setattr(backfill, "TURN_PAGES", 2)
+    for number in range(2, 8):
+        await cluster.push(cluster.first, number, number - 1)
+    released = asyncio.Event()
+    fill = backfill.fill
+
+    async def slow_fill(env, storage, view, repository, *rest):
+        left = await storage.journal.skipped(repository)
+        if repository == NAME.key and len(left) <= 2 and not released.is_set():
+            await asyncio.sleep(1)
+        else:
+            await fill(env, storage, view, repository, *rest)
+
+    monkeypatch.setattr(backfill, "fill", slow_fill)
+    return released
+
+
+@simulated
+async def test_a_newcomer_votes_without_old_history_and_the_old_copy_stays_meanwhile(monkeypatch):
+    async with Placed() as cluster:
+        released = await with_old_history(cluster, monkeypatch)
+        spare = cluster[cluster.spare]
+        await cluster.begin_move()
+        await cluster.wait_for(lambda: cluster.spare in cluster.voters().nodes)
+        await cluster.settle(20)
+        assert 1 in await spare.journal.skipped(NAME.key)
+        assert cluster.leaver in cluster.holders()
+        assert cluster.progress(cluster.leaver).problem == ""
+        (creation,) = await spare.service.inspector.history(NAME, 0, 1)
+        assert creation.change.position.version == 1
+
+        await cluster[cluster.second].crash()
+        assert (await cluster.push(cluster.spare, 8, 7)).kind is OutcomeKind.COMMITTED
+        await cluster[cluster.second].start()
+        released.set()
+        await cluster.moved()
+        assert not await spare.journal.skipped(NAME.key)
+
+
+@simulated
+async def test_a_newcomer_that_is_needed_for_a_majority_waits_for_all_history(monkeypatch):
+    async with Placed() as cluster:
+        released = await with_old_history(cluster, monkeypatch)
+        await cluster[cluster.second].crash()
+        await cluster.begin_move()
+        await cluster.settle(20)
+        assert cluster.spare in cluster.holders()
+        assert cluster.voters().number == 0
+        assert cluster.progress(cluster.first).problem == ""
+        released.set()
+        await cluster.wait_for(lambda: cluster.voters().number == 1)
+
+
+@simulated
+async def test_a_drain_does_not_end_while_a_voter_lacks_old_access_history(monkeypatch):
+    async with Placed() as cluster:
+        monkeypatch.setattr(handovers, "RECENT_VERSIONS", 0)
+        voters = cluster.voters(ACCESS_REPOSITORY).nodes
+        leaver = voters[-1]
+        journal = cluster[voters[1]].journal
+        skipped = journal.skipped
+
+        async def with_gap(key):
+            return range(1, 2) if key == ACCESS_REPOSITORY.key else await skipped(key)
+
+        journal.skipped = with_gap
+        await cluster.drain(leaver, voters[0])
+        await cluster.wait_for(lambda: leaver not in cluster.voters(ACCESS_REPOSITORY).nodes)
+        await cluster.settle(30)
+        assert cluster.progress(leaver).copies == 1
+        journal.skipped = skipped
+        await cluster.wait_for(lambda: not cluster.progress(leaver).copies)
 
 
 @simulated

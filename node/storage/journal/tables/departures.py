@@ -27,8 +27,9 @@ SEQUENCE = """(
 """The query for the highest sequence number of any change or departure."""
 
 PARSED_MAX = 1000
-"""Up to this many changes, transaction ids are found by parsing the changes.
-Above it, scanning ``history_txns`` is cheaper."""
+"""Up to this many changes, transaction ids are always found by parsing the changes."""
+SCANNED_PER_PARSED = 200
+"""Parsing one change costs about as much as scanning this many rows of ``history_txns``."""
 
 _TABLES = (
     "accepted",
@@ -71,11 +72,19 @@ def departure(row: RegisterRow) -> Moved | None:
     return Moved(departed_at, read_voters(row.voters))
 
 
+def _is_scan_cheaper(db: sqlite3.Connection, row: RegisterRow) -> bool:
+    """A scan reads the transactions of all repositories, and every vote waits for it."""
+    if row.version <= PARSED_MAX:
+        return False
+    (changes,) = db.execute("SELECT total(version) FROM registers").fetchone()
+    return bool(changes < row.version * SCANNED_PER_PARSED)
+
+
 def _drop_txns(db: sqlite3.Connection, row: RegisterRow) -> None:
-    if row.version > PARSED_MAX:
+    if _is_scan_cheaper(db, row):
         db.execute("DELETE FROM history_txns WHERE repository = ?", (row.repository,))
         return
-    for kept in list(versions.rows(db, row.repository, 0, row.version)):
+    for kept in versions.rows(db, row.repository, 0, row.version):
         kept.check_change()
         db.executemany(
             "DELETE FROM history_txns WHERE txn = ?",
