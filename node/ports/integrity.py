@@ -1,6 +1,7 @@
 """Checks and repairs the journal: finds corrupted rows on disk, and restores them."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from node.ports.errors import JournalDamaged
@@ -18,6 +19,13 @@ class NamedFiles(NamedTuple):
     listed: set[LargeFile]
     accepted: set[LargeFile]
     """The large files referenced by in-doubt changes."""
+
+
+class HistoryPlace(NamedTuple):
+    """The last version that the rotation through old history has checked."""
+
+    repository: str = ""
+    version: int = 0
 
 
 class JournalIntegrity(Protocol):
@@ -65,9 +73,30 @@ class JournalIntegrity(Protocol):
         Start with 0, and stop when the next value is ``None``."""
         ...
 
-    async def verify_database(self, rest_s: float) -> str:
-        """Runs SQLite's check of the whole file, with pauses of ``rest_s``.
-        Returns the first problem, or an empty string."""
+    async def verify_live(self, repository: RepoId) -> Sequence[JournalDamaged]:
+        """Returns the damaged rows, without reading the repository's old history."""
+        ...
+
+    async def old_history(self) -> Mapping[RepoId, int]:
+        """Returns the repositories that have old history, in key order, with the number of versions
+        that ``verify_live`` leaves out."""
+        ...
+
+    async def verify_old(self, repository: RepoId, since: int) -> tuple[bool, int]:
+        """Checks one page of history, and records damage in ``Journal.damages``.
+        Returns whether the page is intact, and the next value for ``since``."""
+        ...
+
+    async def rotation_place(self) -> HistoryPlace:
+        """Returns the stored place, or the beginning if there is none."""
+        ...
+
+    async def keep_rotation_place(self, place: HistoryPlace) -> None: ...
+
+    async def verify_database(self, rest_s: float, whole_bytes_max: float = math.inf) -> str:
+        """Runs SQLite's check of the file, with pauses of ``rest_s``. Returns the first problem, or
+        an empty string. In a file above ``whole_bytes_max``, it checks only the live data, unless
+        there is a sign of damaged pages."""
         ...
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:

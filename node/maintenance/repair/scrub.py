@@ -6,6 +6,9 @@ A pass checks all repositories in key order (``replica_check.py``), then all fol
 on the journal's file. The first pass, one pass a week, and every pass that an operator requests are
 thorough. Other passes run git only on changed repositories, and rely on checksums for the rest.
 
+A routine pass does not grow with history. It leaves old changes to ``history_rotation.py``, and in
+a large file SQLite checks only the live data. A request or a sign of damage lifts both limits.
+
 Damage found elsewhere, for example by a vote, is handled within a second, even during a pass.
 Failed repairs are retried with growing pauses. An operator can start a pass, or the check of one
 repository, at any time. Only these requested checks also read large files, which are otherwise
@@ -13,6 +16,7 @@ verified on a slower schedule (``lfs_reconciler.py``).
 """
 
 import asyncio
+import math
 from collections import deque
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
@@ -43,6 +47,10 @@ RETRY = Backoff(10.0, 600.0)
 """The pauses before a failed check or repair is retried."""
 
 THOROUGH_INTERVAL_S = 7 * 86_400.0
+
+WHOLE_FILE_BYTES_MAX = 1024**3
+"""The largest file that a routine pass lets SQLite check as a whole.
+That check cannot be resumed, and the write-ahead log grows for as long as it runs."""
 
 KEYS_PAGE = 256
 REPORTS_MAX = 100
@@ -202,7 +210,8 @@ class Scrub:
         async with self._locked(repository):
             self._replicas.check()
             now = self._env.clock.wall_ms()
-            report = await self._one(repository, causes=(Cause.DAMAGED, Cause.INTERNAL_ERROR))
+            causes = (Cause.DAMAGED, Cause.INTERNAL_ERROR)
+            report = await self._one(repository, causes, requested=True)
             return report or RepairReport(repository, (), (), "", now, self._env.clock.wall_ms())
 
     # ----------------------------------------------------- for requests that wait (``read_repair``)
@@ -286,10 +295,10 @@ class Scrub:
         wake.clear()
 
     async def _resume(self) -> None:
-        """Checks the journal's file after an unclean shutdown, to find a damaged index early."""
+        """Checks the journal's live data after a crash, to find a damaged index early."""
         try:
             if not self._storage.journal.integrity.untouched:
-                await self._file()
+                await self._file(whole_bytes_max=0)
         except StorageError as error:
             log.error("scrub interrupted", error=str(error))
 
@@ -382,8 +391,10 @@ class Scrub:
             whole = False
 
         troubled = self._state.skipped or self._state.found > found
-        if thorough or not whole or self._has_unlocated_damage or troubled:
+        if self._requested or not whole or self._has_unlocated_damage:
             await self._file()
+        elif thorough or troubled:
+            await self._file(WHOLE_FILE_BYTES_MAX)
         if whole:
             self._passed = begun
         if whole and thorough and not self._all_wanted:
@@ -412,12 +423,14 @@ class Scrub:
         self._state = replace(
             self._state, repository=repository, repositories=self._state.repositories + 1
         )
-        if await self._guarded(repository, fsck=fsck, files=self._requested):
+        if await self._guarded(repository, fsck=fsck, requested=self._requested):
             self.checked_at_ms = self._env.clock.wall_ms()
         else:
             self._state = replace(self._state, skipped=self._state.skipped + 1)
 
-    async def _guarded(self, repository: RepoId, *, fsck: bool = True, files: bool = False) -> bool:
+    async def _guarded(
+        self, repository: RepoId, *, fsck: bool = True, requested: bool = False
+    ) -> bool:
         """Returns whether the check could be run.
         A check that could not be run is retried later."""
         self._replicas.check()
@@ -429,8 +442,9 @@ class Scrub:
                 await self._file()
             else:
                 async with self._locked(repository):
-                    await self._one(repository, fsck=fsck or repository in self._again)
-                if files and repository not in self._again:
+                    fsck = fsck or repository in self._again
+                    await self._one(repository, fsck=fsck, requested=requested)
+                if requested and repository not in self._again:
                     await self._large_files(repository)
             checked = True
         except PermissionDenied as error:
@@ -459,16 +473,26 @@ class Scrub:
             yield
 
     async def _one(
-        self, repository: RepoId, causes: Sequence[Cause] = (Cause.DAMAGED,), *, fsck: bool = True
+        self,
+        repository: RepoId,
+        causes: Sequence[Cause] = (Cause.DAMAGED,),
+        *,
+        fsck: bool = True,
+        requested: bool,
     ) -> RepairReport | None:
         """Checks and repairs a repository.
         An intact replica resumes service if it was set aside for one of ``causes``."""
-        damages = await self._checker.damages(repository)
+        journal = self._storage.journal
+        reported = [damage for damage in journal.damages if damage.repository == repository]
+        if requested or reported or self._has_unlocated_damage:
+            damages: Sequence[JournalDamaged] = await self._checker.damages(repository)
+        else:
+            damages = await journal.integrity.verify_live(repository)
         findings = [] if damages else await self._checker.findings(repository, fsck=fsck)
         if not damages and not findings:
             aside = await self._replicas.aside(repository)
             if aside is None or aside.cause not in causes:
-                self._clean(repository)
+                self._clean(repository, reported)
                 return None
         report = await self._repair.run(repository, damages, findings)
         self._note(repository, report)
@@ -482,14 +506,13 @@ class Scrub:
         if report:
             self._count(report)
 
-    def _clean(self, repository: RepoId) -> None:
-        """Clears a repository's outdated damage reports.
+    def _clean(self, repository: RepoId, reported: Sequence[JournalDamaged]) -> None:
+        """Clears the damage that was reported before a check which has found none.
         The damage was repaired, or existed only in memory."""
         self._alarms.withdraw(repository, self._denied.pop(repository, ""))
         self._again.pop(repository, None)
-        for damage in self._storage.journal.damages:
-            if damage.repository == repository:
-                self._storage.journal.repaired(damage)
+        for damage in reported:
+            self._storage.journal.repaired(damage)
 
     def _count(self, report: RepairReport) -> None:
         self._reports.append(report)
@@ -513,17 +536,17 @@ class Scrub:
             _, wait_s = self._again.get(repository, (0.0, backoff.first_s))
             self._again[repository] = (self._env.clock.now() + wait_s, backoff.after(wait_s))
 
-    async def _file(self) -> None:
+    async def _file(self, whole_bytes_max: float = math.inf) -> None:
         """Runs SQLite's integrity check, and rebuilds damaged indexes. Any other damage may have
         erased this node's promises, so the file is rewritten. If the node is already rejoining, the
         check is repeated after the rejoin, because relearned data must not be stored in a file that
         is being rewritten."""
         async with self._locked(_FILE):
-            await self._check_journal_file()
+            await self._check_journal_file(whole_bytes_max)
 
-    async def _check_journal_file(self) -> None:
+    async def _check_journal_file(self, whole_bytes_max: float) -> None:
         journal = self._storage.journal
-        wrong = await journal.integrity.verify_database(REST_S)
+        wrong = await journal.integrity.verify_database(REST_S, whole_bytes_max)
         if not wrong:
             self._again.pop(_FILE, None)
             return

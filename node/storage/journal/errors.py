@@ -24,24 +24,28 @@ NO_TEXT = "its schema is not valid text"
 """The reason reported for a corrupt schema.
 SQLite's own message quotes the corrupt bytes, so Python cannot decode it."""
 
+VERDICT_CHARS_MAX = 200
+
 NO_MEMORY = "there is not enough memory to read the journal"
 _NO_MEMORY = re.compile(
     rf"out of memory|error code[= ]({sqlite3.SQLITE_NOMEM}|{sqlite3.SQLITE_IOERR_NOMEM})\b"
 )
 
 
-def check_pages(db: sqlite3.Connection, pragma: str) -> str:
-    """Runs ``quick_check`` or ``integrity_check``. Returns the first problem found, or an empty
-    string.
+def check_pages(db: sqlite3.Connection, pragma: str, table: str = "") -> str:
+    """Runs ``quick_check`` or ``integrity_check`` on the whole file, or on one table and its
+    indexes. Returns the first problem found, or an empty string.
 
     Raises:
         OutOfResources: SQLite could not allocate a page. SQLite itself reports this as if it were
             damage.
     """
-    verdict: str = db.execute(f"PRAGMA {pragma}(1)").fetchone()[0]
+    # SQLite takes either the name of a table or a limit on the number of problems.
+    argument = f"'{table}'" if table else "1"
+    verdict: str = db.execute(f"PRAGMA {pragma}({argument})").fetchone()[0]
     if _NO_MEMORY.search(verdict):
         raise OutOfResources(NO_MEMORY)
-    return "" if verdict == "ok" else verdict
+    return "" if verdict == "ok" else verdict[:VERDICT_CHARS_MAX]
 
 
 def primary_code(error: sqlite3.Error) -> int:

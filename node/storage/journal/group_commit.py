@@ -45,7 +45,7 @@ from threading import Lock, Thread
 from typing import Any, TypeVar
 
 from node.common.counts import Histogram
-from node.ports.errors import DiskRefused, StorageError
+from node.ports.errors import DiskRefused, JournalDamaged, StorageError
 from node.storage.journal.deferred import Deferred, Notes
 from node.storage.journal.errors import is_fatal, is_systemic, storage_error
 
@@ -115,6 +115,8 @@ class GroupCommit:
         self._busy_since: float | None = None
         self.failure: str | None = None
         self.gone = ""
+        self.met_damage = False
+        """Whether the failure was caused by a damaged file."""
 
         self._connection = connection
         self._deferred = deferred
@@ -413,6 +415,7 @@ class GroupCommit:
             if reason:
                 self.lose(reason)
             else:
+                self.met_damage = isinstance(problem, JournalDamaged)
                 self.failure = (
                     "the journal has failed and accepts no more writes "
                     f"until the node is restarted: {problem}"

@@ -74,10 +74,11 @@ from node.storage.journal.integrity.wal_guard import WalGuard
 from node.storage.journal.levels import SqliteLevels
 from node.storage.journal.read_pool import ReadPool, held_reader
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
-from node.storage.journal.startup.clean_shutdown import is_sealed, seal
+from node.storage.journal.startup.clean_shutdown import seal
 from node.storage.journal.startup.file_check import abandon, after_close
 from node.storage.journal.startup.members import check_members
 from node.storage.journal.startup.recovery import check_access, open_checked
+from node.storage.journal.startup.scope import Scope, mark_suspect, scope_of_start
 from node.storage.journal.tables import departures, skipped, unrestored
 from node.storage.journal.tables.dated import dated
 from node.storage.journal.tables.epochs import SqliteEpochs, rewrite_unchanged
@@ -121,13 +122,14 @@ class SqliteJournal:
         connection: sqlite3.Connection,
         lock: DataDirectoryLock,
         *,
-        untouched: bool,
+        scope: Scope,
         waiting_max: int,
         linger_s: float,
         transactions_max: int,
     ) -> None:
         self._identity = identity
         self._lock = lock
+        self._scope = scope
         left = Unrestored(
             unrestored.count(connection), lambda *query: self._list.read(*query), self.fail
         )
@@ -172,7 +174,12 @@ class SqliteJournal:
         )
 
         self._integrity = SqliteIntegrity(
-            self._file, self._writer.submit, self._alone, self._wal_guard.erase, untouched=untouched
+            self._file,
+            self._writer.submit,
+            self._alone,
+            self._wal_guard.erase,
+            self._damaged,
+            scope=scope,
         )
         self.followed = SqliteFollowed(self._writer.submit_unhurried, self._query)
         self.tree = SqliteTree(self._writer.submit, self._writer.submit_unhurried, self._query)
@@ -206,8 +213,8 @@ class SqliteJournal:
         check_access(data_dir)
         lock = DataDirectoryLock.acquire(data_dir)
         try:
-            untouched = is_sealed(file)
-            connection, identity = open_checked(data_dir, node, cluster, lost, untouched)
+            scope = Scope.WHOLE if lost else scope_of_start(file)
+            connection, identity = open_checked(data_dir, node, cluster, lost, scope)
             try:
                 if members is not None:
                     check_members(connection, members)
@@ -216,7 +223,7 @@ class SqliteJournal:
                     identity,
                     connection,
                     lock,
-                    untouched=untouched,
+                    scope=scope,
                     waiting_max=waiting_max,
                     linger_s=linger_s,
                     transactions_max=transactions_max,
@@ -283,6 +290,11 @@ class SqliteJournal:
         return self._writer.gone
 
     async def check_gone(self) -> None:
+        if self._is_suspect:
+            await asyncio.to_thread(mark_suspect, self._file)
+            if self.failed and not self.gone and self._scope is not Scope.WHOLE:
+                # The node reopens the journal, which runs the check that its start has skipped.
+                self._writer.lose(f"{self._file} has damaged pages")
         if self._writer.has_queued and not self.failed:
             # The next transaction checks the files, and hurrying it would cost a sync.
             return
@@ -293,6 +305,11 @@ class SqliteJournal:
         reason = await asyncio.to_thread(self.path_guard.moved)
         if reason and not self._closed:
             self._writer.lose(reason)
+
+    @property
+    def _is_suspect(self) -> bool:
+        """Whether this process has met damaged pages, and no check has since passed the file."""
+        return self._writer.met_damage or bool(self._integrity.verdict)
 
     @property
     def lost(self) -> str:
@@ -530,6 +547,8 @@ class SqliteJournal:
         self._closed = True
         self._integrity.close()
         self._writer.write_last()
+        if self._is_suspect:
+            mark_suspect(self._file)
         if self.failed:
             # Close a reader last. A writer that closes last checkpoints and deletes the file at the
             # log's path. That file may be another journal's log. Even this journal's own log must
@@ -585,6 +604,8 @@ class SqliteJournal:
 
     def _damaged(self, error: JournalDamaged) -> None:
         """Remembers damage for the scrub, which logs and repairs it."""
+        if error.part is DamagedPart.DATABASE:
+            self._integrity.verdict = error.detail
         if len(self._damages) < DAMAGES_MAX:
             self._damages[error.repository, error.part, error.version] = error
 

@@ -26,9 +26,11 @@ from node.ports.journal import Identity
 from node.protocol.model.ids import NodeId
 from node.storage.files import fsync
 from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_code, storage_error
+from node.storage.journal.integrity.live_pages import check_live_pages
 from node.storage.journal.levels import FORMATS, apply_steps, format_of
 from node.storage.journal.startup import file_check
 from node.storage.journal.startup.migration import migrate
+from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import row_sum
 
@@ -148,11 +150,10 @@ CREATE TABLE tree_leaves (
 
 
 def open_database(
-    data_dir: Path, node: NodeId, cluster: str, untouched: bool = False
+    data_dir: Path, node: NodeId, cluster: str, scope: Scope = Scope.WHOLE
 ) -> tuple[sqlite3.Connection, Identity]:
     """Checks the journal, or creates it if it is missing, and returns the writer's connection. The
-    caller must hold the data directory's lock. If ``untouched`` is true (``clean_shutdown.py``),
-    the page check is skipped.
+    caller must hold the data directory's lock. ``scope`` says which pages are checked.
 
     Raises:
         JournalRefused: the journal belongs to another node or cluster, has an unknown format, or is
@@ -175,7 +176,7 @@ def open_database(
     try:
         migrate(connection, folder / FILE_NAME, stamp, (node, cluster), _expected())
         file_check.check_pair(connection, stamp)
-        identity = _open(connection, node, cluster, untouched)
+        identity = _open(connection, node, cluster, scope)
         epochs.count_start(connection)
         for directory in (folder, data_dir, data_dir.parent):
             sync_directory(directory)
@@ -271,7 +272,7 @@ def sync_directory(path: Path) -> None:
         os.close(descriptor)
 
 
-def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched: bool) -> Identity:
+def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, scope: Scope) -> Identity:
     (mode,) = connection.execute("PRAGMA journal_mode = WAL").fetchone()
     tables = {
         name
@@ -282,10 +283,9 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
             "the journal's file system does not support write-ahead logging "
             f"(journal mode {mode!r})"
         )
-    if not untouched:
-        damage = check_pages(connection, "quick_check")
-        if damage:
-            raise JournalDamaged(None, DamagedPart.DATABASE, damage)
+    damage = "" if scope is Scope.NOTHING else _damaged_pages(connection, scope)
+    if damage:
+        raise JournalDamaged(None, DamagedPart.DATABASE, damage)
 
     if not tables:
         _create(connection, node, cluster)
@@ -297,6 +297,18 @@ def _open(connection: sqlite3.Connection, node: NodeId, cluster: str, untouched:
             None, DamagedPart.DATABASE, "its tables do not match the expected schema"
         )
     return identity
+
+
+def _damaged_pages(connection: sqlite3.Connection, scope: Scope) -> str:
+    if scope is Scope.LIVE and has_known_tables(connection):
+        return check_live_pages(connection, "quick_check")
+    return check_pages(connection, "quick_check")
+
+
+def has_known_tables(connection: sqlite3.Connection) -> bool:
+    """Whether the tables are those of any format. Only then can queries rely on their names."""
+    found = _schema(connection)
+    return any(found == _expected(number) for number in reversed(FORMATS))
 
 
 def has_its_tables(connection: sqlite3.Connection) -> bool:

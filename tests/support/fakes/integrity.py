@@ -1,12 +1,13 @@
 """Implements ``ports.JournalIntegrity`` in memory.
 It reports only the damage listed in ``MemoryJournal.damaged``."""
 
-from collections.abc import Sequence
+import math
+from collections.abc import Mapping, Sequence
 from typing import Protocol
 
 from node.ports.epochs import Epochs
 from node.ports.errors import DamagedPart, JournalDamaged
-from node.ports.integrity import NamedFiles
+from node.ports.integrity import HistoryPlace, NamedFiles
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef
@@ -37,6 +38,7 @@ class MemoryIntegrity:
         self._journal = journal
         self.repaired: list[DamagedPart] = []
         self.untouched = False
+        self.place = HistoryPlace()
         self.torn = ""
         """The simulated SQLite corruption message for the file.
         Rewriting the file clears the message."""
@@ -85,7 +87,23 @@ class MemoryIntegrity:
     ) -> tuple[Sequence[JournalDamaged], int | None]:
         return [damage for damage in self._journal.damages if damage.repository == repository], None
 
-    async def verify_database(self, rest_s: float) -> str:
+    async def verify_live(self, repository: RepoId) -> Sequence[JournalDamaged]:
+        found, _ = await self.verify(repository, 0)
+        return found
+
+    async def old_history(self) -> Mapping[RepoId, int]:
+        return {}
+
+    async def verify_old(self, repository: RepoId, since: int) -> tuple[bool, int]:
+        return True, since + 200
+
+    async def rotation_place(self) -> HistoryPlace:
+        return self.place
+
+    async def keep_rotation_place(self, place: HistoryPlace) -> None:
+        self.place = place
+
+    async def verify_database(self, rest_s: float, whole_bytes_max: float = math.inf) -> str:
         found = (d.detail for d in self._journal.damages if d.part is DamagedPart.DATABASE)
         return self.torn or next(found, "")
 

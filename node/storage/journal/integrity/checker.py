@@ -5,22 +5,26 @@ Each query uses a new connection (``uncached_reads.py``). Writes go through the 
 """
 
 import asyncio
+import math
 import sqlite3
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
-from node.ports.errors import JournalDamaged
-from node.ports.integrity import NamedFiles
+from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.integrity import HistoryPlace, NamedFiles
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.model.register import Register
-from node.storage.journal.integrity import repair, verify
+from node.storage.journal.integrity import repair, rotation_file, verify
 from node.storage.journal.integrity.rebuild import rebuild
 from node.storage.journal.integrity.uncached_reads import FreshReads
+from node.storage.journal.startup.scope import Scope, clear_suspect
 from node.storage.journal.tables import compaction, named_files
+
+T = TypeVar("T")
 
 Submit = Callable[[Callable[[sqlite3.Connection], Any]], "asyncio.Future[Any]"]
 
@@ -34,17 +38,21 @@ class SqliteIntegrity:
         submit: Submit,
         alone: Submit,
         erase: Callable[[sqlite3.Connection], bool],
+        damaged: Callable[[JournalDamaged], None],
         *,
-        untouched: bool,
+        scope: Scope,
     ) -> None:
-        self.untouched = untouched
+        self.untouched = scope is Scope.NOTHING
         self.verdict = ""
-        """The problem found by the last full check, if any.
+        """The problem with the file's pages that the last check or a later read has found, if any.
         If it is set, shutdown does not mark the file as clean."""
         self._path = path
         self._submit = submit
         self._alone = alone
         self._erase = erase
+        self._damaged = damaged
+        self._whole_is_due = scope is Scope.WHOLE
+        """Whether the start has doubted the whole file, and the scrub has yet to check it."""
         self._fresh = FreshReads(path)
 
     def close(self) -> None:
@@ -72,11 +80,54 @@ class SqliteIntegrity:
     async def verify(
         self, repository: RepoId, since: int
     ) -> tuple[Sequence[JournalDamaged], int | None]:
-        return await self._fresh.query(lambda db: verify.verify(db, repository, since))
+        return await self._check(lambda db: verify.verify(db, repository, since))
 
-    async def verify_database(self, rest_s: float) -> str:
-        self.verdict = await self._fresh.query(lambda db: verify.verify_database(db, rest_s))
-        return self.verdict
+    async def verify_live(self, repository: RepoId) -> Sequence[JournalDamaged]:
+        return await self._check(lambda db: verify.verify_live(db, repository))
+
+    async def old_history(self) -> Mapping[RepoId, int]:
+        return await self._check(verify.old_history)
+
+    async def verify_old(self, repository: RepoId, since: int) -> tuple[bool, int]:
+        try:
+            found = await self._check(lambda db: verify.verify_old(db, repository, since))
+        except JournalDamaged as error:
+            found = [error]
+        if found:
+            self._damaged(found[0])  # the repair finds the rest
+        return not found, since + verify.HISTORY_STEP
+
+    async def rotation_place(self) -> HistoryPlace:
+        return await asyncio.to_thread(rotation_file.load, self._path.parent)
+
+    async def keep_rotation_place(self, place: HistoryPlace) -> None:
+        await asyncio.to_thread(rotation_file.save, self._path.parent, place)
+
+    async def _check(self, question: Callable[[sqlite3.Connection], T]) -> T:
+        try:
+            return await self._fresh.query(question)
+        except JournalDamaged as error:
+            if error.part is DamagedPart.DATABASE:
+                self.verdict = error.detail
+            raise
+
+    async def verify_database(self, rest_s: float, whole_bytes_max: float = math.inf) -> str:
+        if self.verdict or self._whole_is_due:
+            whole_bytes_max = math.inf
+        found = await self._fresh.query(
+            lambda db: verify.verify_database(db, rest_s, whole_bytes_max)
+        )
+        if found:
+            self.verdict = found
+        elif whole_bytes_max == math.inf:
+            await self._trust()
+        return found
+
+    async def _trust(self) -> None:
+        """Records that the whole file has passed a check."""
+        self.verdict = ""
+        self._whole_is_due = False
+        await asyncio.to_thread(clear_suspect, self._path)
 
     async def compressible(self, after: str, limit: int) -> Sequence[RepoId]:
         return await self._fresh.query(lambda db: compaction.candidates(db, after, limit))
@@ -99,7 +150,7 @@ class SqliteIntegrity:
 
     async def rebuild(self) -> None:
         await self._alone(lambda db: rebuild(db, self._path))
-        self.verdict = ""
+        await self._trust()
 
     async def repair_history(self, entry: HistoryEntry) -> None:
         await self._submit(lambda db: repair.repair_history(db, entry))

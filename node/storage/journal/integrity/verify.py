@@ -6,9 +6,10 @@ position. Its transactions must be indexed by their ids, and the packs that are 
 listed. ``repair.py`` repairs the damage that is found here.
 """
 
+import math
 import sqlite3
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from node.ports.errors import DamagedPart, JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause
@@ -16,6 +17,8 @@ from node.protocol.model.change import Change
 from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
 from node.storage.journal.codec import read_accepted, read_certificate, read_change, read_voters
 from node.storage.journal.errors import DAMAGE, NO_TEXT, check_pages, primary_code, storage_error
+from node.storage.journal.integrity.live_pages import HISTORY_PREFIX, check_live_pages
+from node.storage.journal.schema import has_known_tables
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import (
     HistoryRow,
@@ -34,10 +37,13 @@ from node.storage.journal.tables.values import (
 )
 
 HISTORY_STEP = 200
-"""The number of versions per query, so that no snapshot is kept open for long."""
+"""The number of versions per query, so that no snapshot is kept open for long.
+A repository's history is *old*, except for this many of its newest versions."""
 
 PROGRESS_OPS = 20_000
 """The number of SQLite VM instructions between pauses while the whole file is checked."""
+
+_KEYED = ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks")
 
 Part = DamagedPart
 
@@ -86,19 +92,45 @@ def verify(
     if found is None:
         return [], None
     row, value_sum = found
-    skipped = row.skipped if row.value_sum == value_sum else range(0)
-    damages = list(_history(db, row, since, skipped)) if row.version > since else []
+    damages = list(_history(db, row, value_sum, since))
     if since == 0:
-        damages += _value(db, row, value_sum)
-        change = read_accepted(accepted).change if accepted is not None else None
-        damages += _packs(db, row, change)
+        damages += _state(db, row, value_sum, accepted)
     reached = since + HISTORY_STEP
     return damages, reached if reached < row.version else None
 
 
-def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
+def verify_live(db: sqlite3.Connection, repository: RepoId) -> list[JournalDamaged]:
+    """Checks all of a repository's rows except its old history."""
+    try:
+        found, accepted = read_record_row(db, repository)
+    except JournalDamaged as error:
+        return [error]
+    if found is None:
+        return []
+    row, value_sum = found
+    since = max(row.version - HISTORY_STEP, 0)
+    return [*_history(db, row, value_sum, since), *_state(db, row, value_sum, accepted)]
+
+
+def verify_old(db: sqlite3.Connection, repository: RepoId, since: int) -> list[JournalDamaged]:
+    """Checks one page of history. Raises ``JournalDamaged`` for a damaged acceptor record."""
+    found, _ = read_record_row(db, repository)
+    return list(_history(db, *found, since)) if found else []
+
+
+def old_history(db: sqlite3.Connection) -> dict[RepoId, int]:
+    rows = db.execute(
+        "SELECT repository, version FROM registers WHERE version > ? ORDER BY repository",
+        (HISTORY_STEP,),
+    )
+    return {RepoId(repository): version - HISTORY_STEP for repository, version in rows}
+
+
+def verify_database(
+    db: sqlite3.Connection, rest_s: float, whole_bytes_max: float = math.inf
+) -> str:
     """Runs SQLite's integrity check, with pauses. Returns the first problem, or an empty string.
-    Blocking and slow."""
+    In a file above ``whole_bytes_max``, it checks only the live data. Blocking and slow."""
 
     def rest() -> int:
         time.sleep(rest_s)
@@ -106,7 +138,10 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
 
     try:
         db.set_progress_handler(rest, PROGRESS_OPS)
-        return check_pages(db, "integrity_check") or _obsolete_packs(db)
+        if _size_bytes(db) > whole_bytes_max and has_known_tables(db):
+            live = [table for table in _KEYED if not table.startswith(HISTORY_PREFIX)]
+            return check_live_pages(db, "integrity_check") or _unknown_key(db, live)
+        return check_pages(db, "integrity_check") or _unknown_key(db, _KEYED)
     except sqlite3.Error as error:
         if primary_code(error) in DAMAGE:
             return str(error)
@@ -115,10 +150,16 @@ def verify_database(db: sqlite3.Connection, rest_s: float) -> str:
         return NO_TEXT
 
 
-def _obsolete_packs(db: sqlite3.Connection) -> str:
+def _size_bytes(db: sqlite3.Connection) -> int:
+    (pages,) = db.execute("PRAGMA page_count").fetchone()
+    (page_bytes,) = db.execute("PRAGMA page_size").fetchone()
+    return int(pages * page_bytes)
+
+
+def _unknown_key(db: sqlite3.Connection, tables: Sequence[str]) -> str:
     """Reports a row whose repository key is unknown.
     Such a key is corrupt, so the row is missing from its real repository."""
-    for table in ("accepted", "refs", "packs", "files", "locks", "history", "history_blocks"):
+    for table in tables:
         query = (
             f"SELECT repository FROM {table} WHERE repository NOT IN (SELECT repository FROM "
             "registers) LIMIT 1"
@@ -127,6 +168,14 @@ def _obsolete_packs(db: sqlite3.Connection) -> str:
         if row is not None:
             return f"a row of {table} belongs to {row[0]!r}, which is unknown"
     return ""
+
+
+def _state(
+    db: sqlite3.Connection, row: RegisterRow, value_sum: int, accepted: str | None
+) -> Iterator[JournalDamaged]:
+    yield from _value(db, row, value_sum)
+    change = read_accepted(accepted).change if accepted is not None else None
+    yield from _packs(db, row, change)
 
 
 def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator[JournalDamaged]:
@@ -149,11 +198,12 @@ def _value(db: sqlite3.Connection, row: RegisterRow, value_sum: int) -> Iterator
 
 
 def _history(
-    db: sqlite3.Connection, register: RegisterRow, since: int, skipped: range
+    db: sqlite3.Connection, register: RegisterRow, value_sum: int, since: int
 ) -> Iterator[JournalDamaged]:
     """Checks one page of history: verifies the checksums, the order of the changes, and each
     change's digest."""
     repository = RepoId(register.repository)
+    skipped = register.skipped if register.value_sum == value_sum else range(0)
     last = min(since + HISTORY_STEP, register.version)
     before: Digest | None = ORIGIN.digest if since == 0 else None
     rows = {row.version: row for row in versions.rows(db, repository, since, last)}

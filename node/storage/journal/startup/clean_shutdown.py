@@ -1,5 +1,5 @@
 """Detects whether the journal's file is unchanged since a clean stop. Only then may a start skip
-the full check.
+every check (``scope.py``).
 
 A clean stop rounds the file's mtime to a whole second, as is done for packs
 (``git/stat_cache.py``). Any later write, by the next start or by another program, sets an mtime

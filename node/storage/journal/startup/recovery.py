@@ -40,6 +40,7 @@ from node.storage.journal.schema import (
 )
 from node.storage.journal.startup.file_check import CLOSED, abandon, repositories_in, stamp_of
 from node.storage.journal.startup.file_check import check as check_files
+from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import read_record_row
 from node.storage.lock import LOCK_NAME
@@ -50,11 +51,11 @@ log = structlog.get_logger()
 
 
 def open_checked(
-    data_dir: Path, node: NodeId, cluster: str, lost: str, untouched: bool
+    data_dir: Path, node: NodeId, cluster: str, lost: str, scope: Scope
 ) -> tuple[sqlite3.Connection, Identity]:
     """Like ``open_database``, but recovers from damage.
     If writes are known to be missing, ``lost`` gives the reason."""
-    connection, identity = _open_checked(data_dir, node, cluster, untouched)
+    connection, identity = _open_checked(data_dir, node, cluster, scope)
     try:
         reason = lost or _earlier_use(connection, data_dir)
         if reason:
@@ -116,12 +117,12 @@ def _earlier_use(db: sqlite3.Connection, data_dir: Path) -> str:
 
 
 def _open_checked(
-    data_dir: Path, node: NodeId, cluster: str, untouched: bool
+    data_dir: Path, node: NodeId, cluster: str, scope: Scope
 ) -> tuple[sqlite3.Connection, Identity]:
     try:
         check_header(data_dir / FOLDER_NAME / FILE_NAME)
         check_files(data_dir, data_dir / FOLDER_NAME / FILE_NAME)
-        connection, identity = open_database(data_dir, node, cluster, untouched)
+        connection, identity = open_database(data_dir, node, cluster, scope)
         if epochs.is_torn(connection):
             reason = epochs.read_member_record(connection).reason
             abandon(connection, data_dir / FOLDER_NAME / FILE_NAME)
@@ -134,7 +135,7 @@ def _open_checked(
         return connection, identity
 
     try:
-        damaged = None if untouched else damaged_records(connection)
+        damaged = None if scope is Scope.NOTHING else damaged_records(connection)
         if damaged:
             log.error("acceptor record lost", found=damaged)
             lose(connection, f"acceptor records are corrupt: {', '.join(damaged[:3])}")

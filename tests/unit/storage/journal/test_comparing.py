@@ -144,7 +144,7 @@ async def test_shutdown_interrupts_a_scrub_query_and_seals_the_journal(
     begun = threading.Event()
     ended = threading.Event()
 
-    def long_check(db: sqlite3.Connection, rest_s: float) -> str:
+    def long_check(db: sqlite3.Connection, *limits: float) -> str:
         db.execute("SELECT * FROM registers").fetchall()
         begun.set()
         with suppress(sqlite3.OperationalError):
