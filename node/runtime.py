@@ -30,6 +30,7 @@ from node.maintenance.housekeeping.pack_scheduler import PackScheduler
 from node.maintenance.housekeeping.usage import Usage
 from node.maintenance.repair.anti_entropy import AntiEntropy
 from node.maintenance.repair.backfill import Backfill
+from node.maintenance.repair.history_rotation import HistoryRotation
 from node.maintenance.repair.lag_detector import LagDetector
 from node.maintenance.repair.lfs_reconciler import LfsReconciler
 from node.maintenance.repair.read_repair import ReadRepair
@@ -351,6 +352,7 @@ class Runtime:
         spawn(supervisor("the list of nodes", self.admin.node_list.run))
         spawn(supervisor("the addresses of peers", self.admin.addresses.run))
         spawn(supervisor("the scrub", self.integrity.run))
+        spawn(supervisor("the scrub of old history", self.repairs.history_rotation.run))
         spawn(supervisor("the repairs", self.integrity.run_repairs))
         spawn(supervisor("the download of skipped history", self.repairs.backfill.run))
         spawn(supervisor("the compression of old history", self.housekeeping.old_history.run))
@@ -546,6 +548,7 @@ class Repairs:
             repair=repair,
             files=self.large_files,
         )
+        self.history_rotation = HistoryRotation(env, storage.journal.integrity, replicas)
         self.read_repair = ReadRepair(env.clock, storage, replicas, checker, self.scrub)
         self.anti_entropy = AntiEntropy(
             env, storage.journal, cluster, replicas, membership, base.tasks
