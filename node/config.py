@@ -733,7 +733,7 @@ class Config(BaseSettings):
 
     scrub_interval_s: Positive = Field(
         default=21_600.0,
-        description="Interval between scrubs. A scrub checks everything that the node stores.",
+        description="Interval between scrubs. Old history is checked in a slower rotation.",
     )
     scrub_bytes_per_s: float = Field(
         default=8 * 1024**2, ge=1024, description="Maximum rate at which a scrub reads packs."
