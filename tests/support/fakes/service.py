@@ -386,7 +386,13 @@ class FakeService:
         ]
 
     async def history(
-        self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False
+        self,
+        name: RepositoryName,
+        since: int,
+        limit: int,
+        *,
+        earlier: bool = False,
+        local: bool = False,
     ) -> Sequence[HistoryEntry]:
         since = since if earlier else max(since, self._register(name.key).deleted_at_version)
         return self.entries.get(name.key, [])[since : since + limit]
