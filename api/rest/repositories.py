@@ -262,7 +262,10 @@ class RepositoryRoutes:
         """Committed changes with their certificates, oldest first."""
         register = await self._read(request, name, fresh)
         earlier = is_admin(self._service.access, request)
-        found = await self._service.inspector.history(name, since, limit, earlier=earlier)
+        local = fresh.consistency is Consistency.LOCAL
+        found = await self._service.inspector.history(
+            name, since, limit, earlier=earlier, local=local
+        )
         # The journal may be one change ahead of the applied state, so omit changes newer than the
         # version in the response.
         version = register.position.version

@@ -108,8 +108,10 @@ class SnapshotRoutes:
     async def changes(
         self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16
     ) -> Response:
-        """Streams complete changes from this node's history, one per line."""
-        entries = await self._service.inspector.history(name, since, limit, earlier=True)
+        """Streams complete changes from the history, one per line."""
+        entries = await self._service.inspector.history(
+            name, since, limit, earlier=True, local=local
+        )
         return _stream(_lines(entry.change for entry in entries), LINES)
 
     async def pack(self, name: Name, local: Local, pack: str) -> Response:

@@ -70,10 +70,17 @@ class Inspector:
         return None
 
     async def history(
-        self, name: RepositoryName, since: int, limit: int, *, earlier: bool = False
+        self,
+        name: RepositoryName,
+        since: int,
+        limit: int,
+        *,
+        earlier: bool = False,
+        local: bool = False,
     ) -> Sequence[HistoryEntry]:
         """Returns committed changes.
-        Cluster admins may set ``earlier`` to include deleted repositories of the same name."""
+        Cluster admins may set ``earlier`` to include deleted repositories of the same name.
+        With ``local``, no other voter is asked for changes that this node has skipped."""
         replica = await self._replicas.get(name.key)
         if not (replica.has_copy or replica.votes):
             return await self._history_of_voter(name.key, since, limit, earlier)
@@ -81,6 +88,8 @@ class Inspector:
         try:
             return await self._storage.journal.history(name.key, since, limit)
         except HistorySkipped:
+            if local:
+                raise
             # This node is still backfilling (K10), which takes long if the history is long.
             with suppress(ReadUnavailable):
                 entries = await self._ask_voters(name.key, replica.voters, since, limit)

@@ -10,7 +10,13 @@ from node.access.rules import Credential
 from node.maintenance.repair import backfill
 from node.placement.moves import handovers
 from node.placement.moves.handovers import NotMoved
-from node.ports.errors import DamagedPart, JournalDamaged, NotAVoter, ReadUnavailable
+from node.ports.errors import (
+    DamagedPart,
+    HistorySkipped,
+    JournalDamaged,
+    NotAVoter,
+    ReadUnavailable,
+)
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     CheckCopy,
@@ -176,6 +182,8 @@ async def test_a_newcomer_votes_without_old_history_and_the_old_copy_stays_meanw
         assert cluster.progress(cluster.leaver).problem == ""
         (creation,) = await spare.service.inspector.history(NAME, 0, 1)
         assert creation.change.position.version == 1
+        with pytest.raises(HistorySkipped):
+            await spare.service.inspector.history(NAME, 0, 1, local=True)
 
         await cluster[cluster.second].crash()
         assert (await cluster.push(cluster.spare, 8, 7)).kind is OutcomeKind.COMMITTED
