@@ -7,6 +7,7 @@ verifies its predecessor.
 
 import asyncio
 import math
+from collections.abc import Iterator, Sequence
 from contextlib import suppress
 
 import structlog
@@ -131,7 +132,7 @@ class Backfill:
             page = await self._storage.journal.with_skipped(after, KEYS_PAGE)
             if not page:
                 break
-            for repository in page:
+            for repository in self._moves_first(page):
                 if repository in failed or repository in refused:
                     continue
                 if self._cluster.catalog.is_abandoned(repository):
@@ -160,6 +161,12 @@ class Backfill:
                             error=str(error),
                         )
             after = page[-1]
+
+    def _moves_first(self, page: Sequence[RepoId]) -> Iterator[RepoId]:
+        """A move that awaits its history gets a turn before every other turn."""
+        for repository in page:
+            yield from list(self._transfers.incoming)
+            yield repository
 
     async def _turn(self, repository: RepoId) -> None:
         storage = self._storage
