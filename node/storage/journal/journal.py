@@ -318,6 +318,9 @@ class SqliteJournal:
         missing."""
         if self._closed:
             return self.gone
+        if self.gone and self._integrity.verdict:
+            # The failed journal could not record that the damage calls for a rejoin.
+            return self.gone
         return self._moved()
 
     def _moved(self) -> str:

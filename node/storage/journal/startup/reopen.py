@@ -9,6 +9,7 @@ from collections.abc import Callable
 import structlog
 
 from node.ports.errors import StorageError
+from node.protocol.recovery.epochs import MemberState
 from node.storage.journal.journal import SqliteJournal
 
 PAUSE_S = 1.0
@@ -43,7 +44,8 @@ async def reopen_journal(
                 wants = f"its disk: {error}"
                 fault = not isinstance(error, StorageError | OSError)
             else:
-                log.warning("journal reopened", reason=old.gone, rejoins=bool(lost))
+                rejoins = journal.epochs.member_record.state is MemberState.REJOINING
+                log.warning("journal reopened", reason=old.gone, rejoins=rejoins)
                 return journal
         if wants != told:
             log.error("waiting for the data directory", waits_for=wants, exc_info=fault)

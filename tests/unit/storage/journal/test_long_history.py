@@ -131,6 +131,9 @@ async def test_a_read_that_meets_a_damaged_page_makes_the_next_checks_whole(tmp_
         await journal.check_gone()
         assert scope_of_start(data / FOLDER_NAME / FILE_NAME) is Scope.WHOLE
         assert await journal.integrity.verify_database(0.0, whole_bytes_max=0) != ""
+        journal.fail("its indexes could not be rebuilt")
+        await journal.check_gone()
+        assert "damaged pages" in journal.lost
 
 
 async def test_a_file_that_passes_a_whole_check_is_no_longer_suspect(tmp_path):
