@@ -31,10 +31,15 @@ class IndexFile(Protocol):
     def blob(self, oid: Oid) -> bytes | None: ...
 
     async def save(
-        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+        self,
+        changes: Changes,
+        blobs: Mapping[Oid, bytes],
+        references: Mapping[Oid, int],
+        position: Position | None,
     ) -> None:
-        """Writes the changes, the blobs and the position atomically.
-        A crash may undo the latest saves."""
+        """Writes the changes, the blobs and the position atomically. A crash may undo the latest
+        saves. ``references`` says how many tags each blob has gained or lost, and covers all of
+        ``blobs``. A blob that is left without a tag is deleted."""
 
     async def check(self) -> None:
         """Reads all terms, and compares them with their checksum."""

@@ -5,6 +5,9 @@ The file is derived from the journal and the packs, so it may be deleted at any 
 not synced. The write-ahead log keeps the file consistent after a power cut. Each build gets a new
 file name, because requests may still read the old file. A file that has no stored position was left
 by an interrupted build.
+
+Several tags may share a blob, so each blob has a reference count, and is deleted with its last tag.
+A damaged count can delete a blob too early. The next lookup notices that, and causes a new build.
 """
 
 import asyncio
@@ -22,7 +25,7 @@ from node.protocol.model.ids import Digest, Oid, Position
 from node.storage.journal.errors import is_full, primary_code
 
 FOLDER = ".list"
-FORMAT = 3
+FORMAT = 4
 """Increase this whenever the tables or the terms (``catalog/index.py``, ``access/terms.py``)
 change. A file in another format is rebuilt."""
 OPEN_MAX = 2
@@ -30,12 +33,18 @@ OPEN_MAX = 2
 CHECK_PAGE = 10_000
 
 _TABLES = f"""
+    PRAGMA auto_vacuum = FULL;
     PRAGMA journal_mode = WAL;
     PRAGMA user_version = {FORMAT};
     CREATE TABLE terms (term TEXT PRIMARY KEY) STRICT, WITHOUT ROWID;
-    CREATE TABLE blobs (oid TEXT PRIMARY KEY, content BLOB NOT NULL, sum INTEGER NOT NULL) STRICT, WITHOUT ROWID;
+    CREATE TABLE blobs (
+        oid TEXT PRIMARY KEY, tags INTEGER NOT NULL, content BLOB NOT NULL, sum INTEGER NOT NULL
+    ) STRICT, WITHOUT ROWID;
     CREATE TABLE state (version INTEGER, digest TEXT, terms_sum INTEGER NOT NULL) STRICT;
-    INSERT INTO state VALUES (NULL, NULL, 0);"""  # noqa: E501  (SQLite stores this text)
+    INSERT INTO state VALUES (NULL, NULL, 0);"""
+_PUT_BLOB = """
+    INSERT INTO blobs VALUES (?, ?, ?, ?) ON CONFLICT (oid) DO UPDATE
+    SET tags = tags + excluded.tags, content = excluded.content, sum = excluded.sum"""
 _NO_DAMAGE = (sqlite3.SQLITE_BUSY, sqlite3.SQLITE_LOCKED, sqlite3.SQLITE_NOMEM)
 _VARIABLES_MAX = 500
 
@@ -144,9 +153,13 @@ class SqliteIndexFile:
         )
 
     async def save(
-        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+        self,
+        changes: Changes,
+        blobs: Mapping[Oid, bytes],
+        references: Mapping[Oid, int],
+        position: Position | None,
     ) -> None:
-        await asyncio.to_thread(self._save, changes, blobs, position)
+        await asyncio.to_thread(self._save, changes, blobs, references, position)
 
     async def check(self) -> None:
         await asyncio.to_thread(self._check)
@@ -165,7 +178,11 @@ class SqliteIndexFile:
         return self._connections[-1]
 
     def _save(
-        self, changes: Changes, blobs: Mapping[Oid, bytes], position: Position | None
+        self,
+        changes: Changes,
+        blobs: Mapping[Oid, bytes],
+        references: Mapping[Oid, int],
+        position: Position | None,
     ) -> None:
         """Writes many rows per statement, because after each statement this thread must compete for
         the GIL again."""
@@ -191,8 +208,7 @@ class SqliteIndexFile:
                         f"DELETE FROM terms WHERE term IN ({_placeholders(removed, '?')})", removed
                     )
                 difference += _terms_sum(added) - _terms_sum(removed)
-            rows = ((oid, content, _blob_sum(oid, content)) for oid, content in blobs.items())
-            db.executemany("REPLACE INTO blobs VALUES (?, ?, ?)", rows)
+            _save_blobs(db, blobs, references)
             state = (position.version, position.digest) if position else (None, None)
             db.execute(
                 "UPDATE state SET version = ?, digest = ?, terms_sum = terms_sum + ?",
@@ -232,6 +248,19 @@ class SqliteIndexFile:
             )
             self.damaged |= not passing
             raise ListUnreadable(f"{self._path}: {error}") from error
+
+
+def _save_blobs(
+    db: sqlite3.Connection, blobs: Mapping[Oid, bytes], references: Mapping[Oid, int]
+) -> None:
+    rows = (
+        (oid, references[oid], content, _blob_sum(oid, content)) for oid, content in blobs.items()
+    )
+    db.executemany(_PUT_BLOB, rows)
+    others = ((added, oid) for oid, added in references.items() if oid not in blobs)
+    db.executemany("UPDATE blobs SET tags = tags + ? WHERE oid = ?", others)
+    released = ((oid,) for oid, added in references.items() if added <= 0)
+    db.executemany("DELETE FROM blobs WHERE oid = ? AND tags <= 0", released)
 
 
 def _placeholders(values: list[str], placeholder: str) -> str:

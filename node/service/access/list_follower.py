@@ -10,7 +10,9 @@ register, cheapest first:
    format, and repairs a damaged file. A build changes no replicated data, so it simply starts over
    after a crash.
 
-Changes take effect in memory and are saved a moment later, so they never wait for the file.
+Changes take effect in memory and are saved a moment later, so they never wait for the file. The
+file keeps only the current blobs. A request that still reads an earlier version finds the others in
+memory.
 
 If the packs have lost a record's blob, it is stored as an empty blob, which is unreadable, and read
 again with each update.
@@ -18,9 +20,10 @@ again with each update.
 
 import asyncio
 import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
-from dataclasses import dataclass
-from functools import cache
+from dataclasses import dataclass, field
+from functools import cache, partial
 from itertools import islice
 from typing import TypeVar, TypeVarTuple
 
@@ -92,6 +95,21 @@ class Followed:
     changed: Mapping[RefName, bytes | None]
 
 
+@dataclass(slots=True, weakref_slot=True, repr=False)
+class _Superseded:
+    """The blobs that one version has and the next may lack. It refers only to later versions, so it
+    is freed with the last state that needs it. Any thread may read it."""
+
+    blobs: Mapping[Oid, bytes | None] = field(default_factory=dict)
+    later: "_Superseded | None" = None
+
+    def blob(self, oid: Oid) -> bytes | None:
+        version = self
+        while oid not in version.blobs and version.later is not None:
+            version = version.later
+        return version.blobs.get(oid)
+
+
 class _IndexedList:
     """One index file and its unsaved changes."""
 
@@ -108,6 +126,9 @@ class _IndexedList:
         self.register: Register | None = None
         """The register at ``position``, if it was seen in this process."""
         self.unsaved: dict[Oid, bytes] = {}
+        self.references = Counter[Oid]()
+        """How many tags each blob has gained or lost since the last save began."""
+        self.superseded = _Superseded()
         self.lacks_blob = False
         self._decoded: dict[Oid, Entry] = {}
 
@@ -119,22 +140,38 @@ class _IndexedList:
         blob = self.unsaved.get(oid)
         return self.file.blob(oid) if blob is None else blob
 
-    def needed_blob(self, oid: Oid) -> bytes:
+    def needed_blob(self, superseded: _Superseded, oid: Oid) -> bytes:
         """Raises ``ListUnreadable``."""
         blob = self.blob(oid)
+        if blob is None:
+            blob = superseded.blob(oid)
         if blob is None:
             self.lacks_blob = True
             raise ListUnreadable("its index is damaged, and is being built again")
         return blob
 
-    def entry(self, oid: Oid) -> Entry:
+    def entry(self, superseded: _Superseded, oid: Oid) -> Entry:
         """Raises ``ListUnreadable``."""
         if (entry := self._decoded.get(oid)) is None:
-            blob = self.needed_blob(oid)
+            blob = self.needed_blob(superseded, oid)
             if len(self._decoded) >= DECODED_MAX:
                 self._decoded = {}
             entry = self._decoded[oid] = _decoded(blob)
         return entry
+
+    def move_tags(self, moves: Moves, blobs: Mapping[Oid, bytes | None]) -> None:
+        """Begins the next version. Even a blob that the file has is saved again, because a running
+        save may be deleting it."""
+        old = [oid for oid, _ in moves.values() if oid]
+        new = [oid for _, oid in moves.values() if oid]
+        self.unsaved |= {oid: blobs[oid] or b"" for oid in new}
+        self.references.update(new)
+        self.references.subtract(old)
+        if old:
+            later = _Superseded()
+            self.superseded.blobs = {oid: blobs[oid] for oid in old}
+            self.superseded.later = later
+            self.superseded = later
 
 
 class ListFollower:
@@ -351,8 +388,10 @@ class ListFollower:
         }
         moves = retried | moves
 
-        oids = {oid for pair in moves.values() for oid in pair if oid}
-        held = {oid: known.blob(oid) for oid in oids}
+        held = {oid: known.blob(oid) for _, oid in moves.values() if oid}
+        # The packs may no longer have a replaced blob (K11), so the index must.
+        replaced = {oid for oid, _ in moves.values() if oid and oid not in held}
+        held |= {oid: known.needed_blob(known.superseded, oid) for oid in replaced}
         wanted = {
             (tag, oid) for tag, pair in moves.items() for oid in pair if oid and not held[oid]
         }
@@ -367,7 +406,7 @@ class ListFollower:
             if not terms.pop(term, False):
                 terms[term] = False
 
-        known.unsaved |= {oid: blob for oid, blob in new.items() if blob != held[oid]}
+        known.move_tags(moves, blobs)
         still_unread = {tag for tag in lost if after[tag] == b""}
         known.version = known.version.updated(terms)
         known.unread = still_unread
@@ -375,10 +414,12 @@ class ListFollower:
         known.register = register
         if self._saving is None or self._saving.done():
             self._saving = self._tasks.spawn(self._save())
+        blob_of = partial(known.needed_blob, known.superseded)
+        entry_of = partial(known.entry, known.superseded)
         known.rights = known.rights.followed_by(
-            StoredBlobs(refs, known.needed_blob, {}), FrozenIndex(known.version), moves
+            StoredBlobs(refs, blob_of, {}), FrozenIndex(known.version), moves
         )
-        return Followed(StoredEntries(refs, known.entry, {}), known.index, known.rights, after)
+        return Followed(StoredEntries(refs, entry_of, {}), known.index, known.rights, after)
 
     async def _read(
         self, register: Register, tags: Collection[tuple[RefName, Oid]]
@@ -399,22 +440,26 @@ class ListFollower:
         """Saves all pending changes.
         After a failure they stay in memory, and the next change triggers a retry."""
         while (known := self._list) is not None:
-            if known.position == known.file.position or known.damaged:
+            is_saved = known.position == known.file.position and not known.references
+            if is_saved or known.damaged:
                 return
             await asyncio.sleep(SAVE_DELAY_S)
             terms = known.index.unsaved.copy()
             blobs = known.unsaved.copy()
+            references = known.references
+            known.references = Counter()
             position = known.position
             try:
                 # After a crash, the index file is useless if it is ahead of the journal.
                 await self._storage.journal.flush()
-                await known.file.save(terms, blobs, position)
+                await known.file.save(terms, blobs, references, position)
             except NodeError as error:
+                known.references.update(references)
                 log.warning("list index not saved", reason=str(error))
                 return
             known.index.mark_saved(terms)
             known.unsaved = {
-                oid: blob for oid, blob in known.unsaved.items() if blobs.get(oid) != blob
+                oid: blob for oid, blob in known.unsaved.items() if oid in known.references
             }
 
     # ------------------------------------------------------------ building and checking
@@ -441,10 +486,11 @@ class ListFollower:
             await file.save(
                 await _run(len(page), _changes, {}, {tag: blobs[oid] for tag, oid in page.items()}),
                 blobs,
+                Counter(page.values()),
                 None,
             )
         await self._storage.journal.flush()
-        await file.save({}, {}, register.position)
+        await file.save({}, {}, {}, register.position)
         self._opened = True
         return _IndexedList(file)
 

@@ -2,6 +2,7 @@
 simulated time."""
 
 from bisect import bisect_right
+from collections import Counter
 from dataclasses import replace
 
 from node.access.records import ACCESS_REPOSITORY
@@ -55,6 +56,7 @@ class MemoryIndexFile:
         self.position = None
         self.damaged = False
         self.blobs = {}
+        self._references = Counter()
         self._terms = []
 
     def terms(self, after, before, limit):
@@ -64,9 +66,13 @@ class MemoryIndexFile:
     def blob(self, oid):
         return self.blobs.get(oid)
 
-    async def save(self, changes, blobs, position):
+    async def save(self, changes, blobs, references, position):
         self._terms = sorted(term for term in {*self._terms, *changes} if changes.get(term, True))
         self.blobs |= blobs
+        self._references.update(references)
+        for oid in references:
+            if self._references[oid] <= 0:
+                del self.blobs[oid]
         self.position = position
 
     async def check(self):

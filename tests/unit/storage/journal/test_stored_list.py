@@ -37,7 +37,7 @@ from node.protocol.model.refs import Draft, Ref
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot
 from node.replica.damage_signs import DamageSigns
-from node.service.access.list_follower import ListFollower
+from node.service.access.list_follower import ListFollower, _is_indexed
 from node.storage.journal.journal import SqliteJournal
 from node.storage.list_index import FOLDER, SqliteIndexFile, SqliteIndexFolder
 from tests.support.in_process import insides
@@ -561,3 +561,63 @@ async def test_paging_by_offset_skips_no_id_while_ids_are_added():
     assert await catalog.ids_at(0, 2) == (["a/1", "b/1"], 2)
     assert await catalog.ids_at(2, 9) == (["b/2", "b/3", "b/4", "b/5"], 6)
     assert await catalog.ids_at(6, 9) == ([], 6)
+
+
+async def saved_oids(node):
+    await node.follow()
+    await node.follower._saving
+    (path,) = (node.folder / FOLDER).glob("*.sqlite")
+    with closing(sqlite3.connect(path)) as db:
+        return {each for (each,) in db.execute("SELECT oid FROM blobs")}
+
+
+def current_oids(node):
+    return {ref.oid for tag, ref in node.model.refs.items() if _is_indexed(tag)}
+
+
+@pytest.mark.parametrize("seed", range(3))
+async def test_the_index_keeps_only_the_current_blobs(tmp_path, monkeypatch, seed):
+    """Each step saves one change, while another arrives. Every third save fails."""
+    save = SqliteIndexFile.save
+    steps = []
+
+    async def change():
+        await node.write(node.chance.sample(RIGHTS, 4))
+        await node.follow()
+
+    async def overtaken(file, *arguments):
+        if steps:
+            await change()
+            if steps.pop() % 3 == 0:
+                raise ListUnreadable("the disk is full")
+        await save(file, *arguments)
+
+    async with node_with_stored_list(tmp_path, seed) as node:
+        await node.follow()
+        monkeypatch.delattr(SqliteIndexFolder, "create")
+        monkeypatch.setattr(SqliteIndexFile, "save", overtaken)
+        for step in range(9):
+            steps.append(step)
+            await change()
+            await node.follower._saving
+            assert not steps
+            assert await saved_oids(node) == current_oids(node)
+            if step == 4:
+                await node.write(RIGHTS)
+                await node.stop()
+                await node.start()
+        await node.check_list()
+
+
+async def test_an_earlier_version_reads_the_blobs_that_the_index_has_deleted(tmp_path):
+    async with node_with_stored_list(tmp_path) as node:
+        earlier = await node.follow()
+        expected = node.rights
+        before = current_oids(node)
+        node.random_blob = lambda _: b"another"
+        for tag in RIGHTS:
+            await node.write([tag])
+            await node.follow()
+        assert before - await saved_oids(node)
+        check_rights(earlier, expected)
+        assert not node.follower.damaged
