@@ -68,6 +68,9 @@ class Feature(Enum):
     PUSH_MIRRORS = 6, "push mirrors"
 
     DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
+    RECORD_ARCHIVES = 7, "moving old access records out of the packs"
+    TOKEN_REMOVAL = 7, "removing job tokens a week after they have expired"
+    COMPRESSED_BACKFILL = 7, "compressing old history while a node still downloads it"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
