@@ -1,8 +1,7 @@
 """Tracks the versions that snapshots have skipped, and backfills them (K10).
 
 A register's row stores the skipped versions as one range. A second snapshot widens the range, so
-some versions within it may have rows. Those rows are never compressed into a block
-(``compaction.py``).
+some versions within it may have rows, which may be compressed.
 """
 
 import sqlite3
@@ -11,8 +10,8 @@ from collections.abc import Sequence
 from node.ports.errors import JournalDamaged
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import RepoId
+from node.storage.journal.tables import versions
 from node.storage.journal.tables.rows import read_row, write_row
-from node.storage.journal.tables.versions import old_sequence
 from node.storage.journal.writes import add_history
 
 
@@ -38,13 +37,14 @@ def fill(db: sqlite3.Connection, repository: RepoId, entries: Sequence[HistoryEn
     last = entries[-1].change.position
     if row is None or last.version + 1 != row.skipped.stop or first not in row.skipped:
         return
-    if db.execute(_BASE, (repository, row.skipped.stop)).fetchone() != (last.digest,):
+    above = versions.at(db, repository, row.skipped.stop)
+    if above is None or db.execute(_BASE, (above.change,)).fetchone() != (last.digest,):
         return  # the history was deleted and downloaded again in the meantime
+    present = {each.version for each in versions.rows(db, repository, first - 1, last.version)}
     for entry in reversed(entries):
-        if db.execute(_HAS, (repository, entry.change.position.version)).fetchone() is None:
-            add_history(
-                db, entry.change, entry.certificate, entry.committed_at_ms, old_sequence(db)
-            )
+        if entry.change.position.version not in present:
+            sequence = versions.old_sequence(db)
+            add_history(db, entry.change, entry.certificate, entry.committed_at_ms, sequence)
     write_row(db, row.with_skipped(range(row.skipped.start, first)))
 
 
@@ -52,7 +52,4 @@ _WITH_SKIPPED = (
     "SELECT repository FROM registers WHERE skipped_stop > 0 AND repository > ? ORDER BY "
     "repository LIMIT ?"
 )
-_HAS = "SELECT 1 FROM history WHERE repository = ? AND version = ?"
-_BASE = (
-    "SELECT json_extract(change, '$.base.digest') FROM history WHERE repository = ? AND version = ?"
-)
+_BASE = "SELECT json_extract(?, '$.base.digest')"
