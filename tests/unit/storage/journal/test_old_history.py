@@ -7,6 +7,7 @@ import subprocess
 import sys
 from collections.abc import AsyncIterator, Sequence
 from dataclasses import replace
+from functools import reduce
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +15,7 @@ import pytest
 
 from node.ports.errors import DamagedPart, HistorySkipped, JournalDamaged
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
+from node.protocol.levels import Levels
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change
 from node.protocol.model.register import Register
@@ -254,6 +256,31 @@ async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: Sqli
         await journal.history(REPO, 12, 1)
     await journal.fill_history(REPO, [entry(change) for change in changes[12:20]])
     assert await compress(journal, REPO) == [(first, first + 3) for first in range(1, 20, 4)]
+    assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
+
+
+async def test_level_7_compresses_history_during_a_backfill(journal: SqliteJournal) -> None:
+    """A second snapshot then puts blocks inside the skipped range."""
+    await journal.levels.raise_to(Levels(7, 7, 7, 7))
+    changes = chain(30)
+
+    async def take_snapshot(version):
+        register = reduce(Register.applied, changes[:version], Register(REPO, MEMBERS))
+        last = changes[version - 1]
+        await journal.write(
+            SnapshotOp(REPO, last, register), at_ms=version, certificate=certificate(last)
+        )
+        await journal.mark_synced(REPO, version)
+        await journal.flush()
+
+    await take_snapshot(25)
+    await journal.fill_history(REPO, [entry(change) for change in changes[16:24]])
+    assert (await compress(journal, REPO))[-2:] == [(17, 20), (21, 24)]
+    await take_snapshot(30)
+    for first, last in ((22, 29), (16, 22), (12, 16)):
+        await journal.fill_history(REPO, [entry(change) for change in changes[first:last]])
+        await compress(journal, REPO)
+    assert not await journal.skipped(REPO)
     assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
 
 
