@@ -17,6 +17,7 @@ from node.protocol.features import Feature
 from node.protocol.messages import History, HistoryEntry, HistoryPage
 from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
+from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
@@ -122,8 +123,13 @@ def root_of(request: Request) -> Oid | None:
 
 async def roots_of(journal: Journal, register: Register, first: int, last: int) -> set[Oid]:
     """Returns every value that any ref had from version ``first`` to ``last``.
-    ``register`` must not be older than ``last``."""
+    ``register`` must not be older than ``last``.
+
+    If the logs of statuses had over ``ROOTS_MAX`` earlier values, all of those are omitted. Nothing
+    reads them, and such a repository could otherwise never be collected. An earlier release fails
+    in this case, so no node finds other roots."""
     roots: set[Oid] = set()
+    old_logs: set[Oid] = set()
     at_last: dict[RefName, Oid] = {}
     """The values that refs had at version ``last``.
     Only refs that have moved since then are included."""
@@ -135,17 +141,20 @@ async def roots_of(journal: Journal, register: Register, first: int, last: int) 
                 roots.update(filter(None, map(root_of, entry.change.requests)))
             updates = (update for request in entry.change.requests for update in request.updates)
             for update in updates:
-                if first <= last:
-                    roots.add(update.old)
-                else:
+                if first > last:
                     at_last.setdefault(update.ref, update.old)
+                elif not update.ref.startswith(STATUSES_PREFIX):
+                    roots.add(update.old)
+                elif len(old_logs) <= ROOTS_MAX:
+                    old_logs.add(update.old)
         if len(roots) + len(at_last) > ROOTS_MAX:
             raise StorageError(
                 f"too many ref updates (over {ROOTS_MAX:,}): sweep with --now, or lower sweep_days"
             )
 
     unmoved = (ref.oid for name, ref in register.refs.items() if name not in at_last)
-    await asyncio.to_thread(roots.update, at_last.values(), unmoved)
+    kept_logs = old_logs if len(old_logs) <= ROOTS_MAX else ()
+    await asyncio.to_thread(roots.update, at_last.values(), unmoved, kept_logs)
     roots.discard(ZERO_OID)
     return roots
 
