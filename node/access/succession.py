@@ -9,7 +9,16 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from node.access.logins import CLOCKS_S
-from node.access.records import Job, Record, RepositoryRecord, User, keys_of, parts_of, tokens_of
+from node.access.records import (
+    SYSTEM,
+    Job,
+    Record,
+    RepositoryRecord,
+    User,
+    keys_of,
+    parts_of,
+    tokens_of,
+)
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 
@@ -63,10 +72,10 @@ def keeps_part(before: Record | None, after: Record | None) -> bool:
 
 
 def expired(
-    credential: Held, before: Record | None, after: Record | None, at: datetime
+    credential: Held, before: Record | None, after: Record | None, at: datetime, actor: str
 ) -> Token | None:
     """Returns the token if this change removed it only because it had expired. Creating a token
-    purges expired tokens.
+    purges expired tokens, and the cluster itself purges those that remain.
 
     The purge uses the cluster's clock, but history records one node's clock, so some skew is
     allowed. Any other removal is deliberate and counts as a revocation, even if the token had
@@ -76,7 +85,8 @@ def expired(
         return None
     secrets = {token.sha256 for token in tokens_of(before).values()}
     creates = any(token.sha256 not in secrets for token in tokens_of(after).values())
-    return value if creates and value.ended(at + timedelta(seconds=CLOCKS_S)) else None
+    purges = creates or (actor == SYSTEM and after is not None)
+    return value if purges and value.ended(at + timedelta(seconds=CLOCKS_S)) else None
 
 
 def successor(credential: Held, before: Record | None, after: Record | None) -> Held | None:

@@ -83,6 +83,8 @@ class Term(StrEnum):
     TOKEN = "T"
     """The holder of a token.
     The text is the SHA-256 of the secret, so a public key or a name never serves as a password."""
+    JOB_TOKENS = "TJ"
+    """The records that have a token with a lifetime in minutes, or a part with tokens."""
     KEY = "S"
     """The holder of an SSH key. The text is the fingerprint."""
     SUBJECT = "L"
@@ -165,6 +167,8 @@ def terms_of(name: str, value: Value) -> Iterator[tuple[Term, str, str]]:
     if not isinstance(value, RepositoryRecord):
         yield Term.KIND, str(value.__struct_config__.tag), name
     yield from ((Term.TOKEN, token.sha256, name) for token in tokens_of(value).values())
+    if "tokens" in parts_of(value) or any(each.expires_at for each in tokens_of(value).values()):
+        yield Term.JOB_TOKENS, "", name
     yield from ((Term.KEY, fingerprint, name) for fingerprint in fingerprints_of(value))
     yield from ((Term.SUBJECT, subject_text(*pair), name) for pair in subjects_of(value))
     if isinstance(value, User | Group):

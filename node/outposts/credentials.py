@@ -32,6 +32,7 @@ from node.ports.journal import Journal
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
+from node.replica.old_records import OldRecords
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 
@@ -40,6 +41,7 @@ class _RecordChange(NamedTuple):
     before: Record | None
     after: Record | None
     at: datetime
+    actor: str
 
 
 class Credentials:
@@ -49,6 +51,7 @@ class Credentials:
         journal: Journal,
         peers: Peers,
         replicas: Replicas,
+        old_records: OldRecords,
         access: Access,
         home: RepoId,
     ) -> None:
@@ -56,6 +59,7 @@ class Credentials:
         self._journal = journal
         self._peers = peers
         self._replicas = replicas
+        self._old_records = old_records
         self._access = access
         self._home = home
 
@@ -75,7 +79,7 @@ class Credentials:
 
         credential: Held | None = None
         async with aclosing(self._changes(tag_of(recorded), admission)) as changes:
-            async for before, after, at in changes:
+            async for before, after, at, actor in changes:
                 credential = credential or held(before, label)
                 present = _present(state, holder, credential) if credential else ""
                 if present:
@@ -86,7 +90,7 @@ class Credentials:
                     return Credential(flaw=f"{admission.actor} was revoked")
                 if credential is None:
                     break
-                ended = expired(credential, before, after, at)
+                ended = expired(credential, before, after, at, actor)
                 if ended:
                     return Credential(actor=f"{holder}/{label}", expired=ended)
                 credential = successor(credential, before, after)
@@ -108,24 +112,29 @@ class Credentials:
                 self._config, self._journal, self._peers, register, since, limit
             )
             since += len(entries)
-            for request in (request for entry in entries for request in entry.change.requests):
+            requests = (
+                (entry.change.position.version, request)
+                for entry in entries
+                for request in entry.change.requests
+            )
+            for version, request in requests:
                 update = next((each for each in request.updates if each.ref == tag), None)
                 if update is None:
                     continue
                 moved = _renamed(request, update) or update
                 old, new = touched_by(request)
                 try:
-                    before = await self._read(register, tag, update.old, old)
-                    after = await self._read(register, tag, moved.new, new)
+                    before = await self._read(register, version, tag, update.old, old)
+                    after = await self._read(register, version, tag, moved.new, new)
                     if isinstance(after, Removed):
                         record = _update_of(request, after.renamed_to)
                         if record:
                             moved = record
-                            after = await self._read(register, record.ref, record.new, new)
+                            after = await self._read(register, version, record.ref, record.new, new)
                 except RecordRefused:  # the record was damaged, and an admin has since replaced it
                     return
                 at = datetime.fromtimestamp(request.at_ms / 1000, UTC)
-                yield _RecordChange(before, after, at)
+                yield _RecordChange(before, after, at, request.actor)
                 tag = moved.ref
 
     async def _version_at(self, register: Register, at_ms: int) -> int:
@@ -145,14 +154,13 @@ class Credentials:
         return low
 
     async def _read(
-        self, register: Register, tag: RefName, oid: Oid, touched: Touched
+        self, register: Register, version: int, tag: RefName, oid: Oid, touched: Touched
     ) -> Record | None:
         """Raises ``RecordRefused`` for a record that is lost or damaged."""
         if oid == ZERO_OID:
             return None
         wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
-        replica = await self._replicas.get(ACCESS_REPOSITORY.key)
-        blobs = await replica.read_blobs(register, wanted)
+        blobs = await self._old_records.blobs(register, dict.fromkeys(wanted, version))
         return with_entries(decode(name_of(tag), blobs.get(oid, b"")), touched, blobs)
 
 

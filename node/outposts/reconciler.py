@@ -43,6 +43,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
 from node.protocol.reports import OutpostReport
+from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
@@ -63,6 +64,7 @@ class ReconcilerServices:
     """The services that all reconcilers of a node share."""
 
     replicas: Replicas
+    old_records: OldRecords
     access: Access
     reads: Reads
     carrier: Carrier
@@ -114,12 +116,13 @@ class Reconciler:
 
     def _credentials_for_home(self) -> Credentials:
         return Credentials(
-            self._env.config,
-            self._storage.journal,
-            self._cluster.peers,
-            self._parts.replicas,
-            self._parts.access,
-            self._home.key,
+            config=self._env.config,
+            journal=self._storage.journal,
+            peers=self._cluster.peers,
+            replicas=self._parts.replicas,
+            old_records=self._parts.old_records,
+            access=self._parts.access,
+            home=self._home.key,
         )
 
     @property

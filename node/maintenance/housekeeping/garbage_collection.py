@@ -21,7 +21,8 @@ from functools import partial
 
 import structlog
 
-from node.access.records import SYSTEM
+from node.access.archive import Archives
+from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.config import Config
 from node.maintenance.housekeeping.gc_roots import kept_by_mark, oldest_kept, roots_of
 from node.maintenance.housekeeping.lfs_gc import drop_files
@@ -53,6 +54,11 @@ def obstacle_to_collection(config: Config, store: ObjectStore, register: Registe
     string."""
     if register.repository.startswith(f"{SYSTEM}/"):
         return f"repositories below {SYSTEM}/ are never garbage collected"
+    return obstacle_on_node(config, store, register)
+
+
+def obstacle_on_node(config: Config, store: ObjectStore, register: Register) -> str:
+    """Like ``obstacle_to_collection``, but checks only this node's git and disk."""
     if store.obsolete_packs is None:
         return f"git on {config.me} is too old: a sweep needs git 2.34 or newer"
     size = sum(map(size_of, register.needs(0).packs))
@@ -204,6 +210,9 @@ class GarbageCollector:
 
     async def _roots(self, register: Register) -> set[Oid]:
         keeps_from = await kept_by_mark(self._storage.journal, register)
+        is_access = register.repository == ACCESS_REPOSITORY.key
+        if is_access and keeps_from > Archives(register.refs.resident).last_version:
+            raise NotReplaced(f"the records up to version {keeps_from} are not archived")
         return await roots_of(self._storage.journal, register, keeps_from, register.marked)
 
 

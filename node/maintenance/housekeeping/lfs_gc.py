@@ -18,6 +18,7 @@ from itertools import islice
 
 import structlog
 
+from node.access.records import ACCESS_REPOSITORY
 from node.maintenance.housekeeping.gc_roots import HISTORY_PAGE, history_page, mark_of
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
 from node.ports.journal import Journal
@@ -42,7 +43,8 @@ async def drop_files(
 ) -> None:
     """Drops the large files that the collection does not retain. ``staged`` holds its new pack.
     Raises ``NodeError``."""
-    if not marked.files:
+    # The files of ``gitquorum/access`` are its archives (K11).
+    if not marked.files or marked.repository == ACCESS_REPOSITORY.key:
         return
     register = await replacing.newest_on_disk(marked)
     mark = await mark_of(journal, marked)

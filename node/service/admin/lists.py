@@ -13,7 +13,7 @@ Enabling the lists needs no coordinator, so a crash only causes a delay. The ste
 """
 
 import asyncio
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 
 import msgspec
@@ -36,12 +36,14 @@ from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
+from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest
 from node.service.write.push import Pushes, as_stream
-from node.service.write.pusher import Pusher
+from node.service.write.pusher import RecordPusher
 from node.service.write.request import Admit, WriteRequest, always
 from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes
@@ -89,6 +91,7 @@ class ListWriter:
         env: Environment,
         storage: Storage,
         cluster: ClusterView,
+        replicas: Replicas,
         access: Access,
         reads: Reads,
         writes: Writes,
@@ -101,6 +104,7 @@ class ListWriter:
         self._storage = storage
         self._cluster = cluster
         self._catalog = cluster.catalog
+        self._replicas = replicas
         self._access = access
         self._reads = reads
         self._writes = writes
@@ -136,8 +140,8 @@ class ListWriter:
         ]
         key = unused.key if unused else None
         searched_to = unused.searched_to if unused else None
-        # No pack is needed, so git is not run.
-        if oids and all(self._is_stored(oid, old) for oid in oids.values()):
+        register = await self._register_with(oids.values())
+        if register:  # no pack is needed, so git is not run
             updates = tuple(RefUpdate(RefName(each.ref), each.old, each.new) for each in commands)
             request = Request(
                 self._env.entropy.txn_id(),
@@ -146,6 +150,7 @@ class ListWriter:
                 self._env.clock.wall_ms(),
                 updates,
                 key=key,
+                marked=register.marked,
             )
             return await self._writes.submit(
                 WriteRequest(
@@ -169,14 +174,19 @@ class ListWriter:
                 key=key,
                 searched_to=searched_to,
             ),
-            Pusher(actor, admit),
+            RecordPusher(actor, admit),
         )
 
-    def _is_stored(self, oid: Oid, refs: Mapping[RefName, Ref]) -> bool:
-        """Whether a tag is known to point to the blob. If so, the blob is stored, as
-        ``gitquorum/access`` is never garbage collected."""
-        known = self._access.shared.get(oid)
-        return known is not None and refs.get(known[0]) == Ref(oid)
+    async def _register_with(self, oids: Collection[Oid]) -> Register | None:
+        """Returns the register if its tags are known to point to all of these blobs.
+        They then stay stored for as long as its mark is the latest (K3)."""
+        shared = self._access.shared
+        if not oids or not all(oid in shared for oid in oids):
+            return None
+        tags = {oid: shared[oid][0] for oid in oids}
+        register = (await self._replicas.get(ACCESS_REPOSITORY.key)).register
+        has_all = all(register.refs.get(tag) == Ref(oid) for oid, tag in tags.items())
+        return register if has_all else None
 
     async def change(
         self,

@@ -7,6 +7,7 @@ import structlog
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.catalog.dropped_parts import next_removal
+from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
@@ -36,12 +37,13 @@ class PartRemoval:
         while True:
             await asyncio.sleep(IDLE_S)
             try:
-                while next_removal(self._access.stored) and self._is_responsible():
+                while next_removal(self._access.stored) and is_responsible(self._me, self._peers):
                     await self._writer.change(SYSTEM, next_removal)
                     await asyncio.sleep(PAUSE_S)
             except NodeError as error:
                 log.info("dropped entries not removed yet", reason=str(error))
 
-    def _is_responsible(self) -> bool:
-        alive = {self._me, *self._peers.others} - self._peers.suspected
-        return preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == self._me
+
+def is_responsible(me: NodeId, peers: Peers) -> bool:
+    alive = {me, *peers.others} - peers.suspected
+    return preferred(ACCESS_REPOSITORY.key, VoterSet.of(alive), alive) == me

@@ -391,6 +391,9 @@ class Pushes:
         collection would remove them (K3)."""
         replica = await self._replicas.get(push.request.name.key)
         register = replica.register
+        if push.pusher.is_self_contained:
+            push.checked_against(register)
+            return
         await replica.write_out_objects()
         if push.request.stores:
             tips = {push.request.stores}

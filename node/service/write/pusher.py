@@ -31,6 +31,9 @@ class Pusher:
     """Whether the first push may choose the repository's object format."""
     may_lack_files = False
     """Whether the push may point to large files that the repository lacks (L4)."""
+    is_self_contained = False
+    """Whether the pack has every object that the push needs, so that a garbage collection cannot
+    remove any of them (K3)."""
 
     def __init__(self, actor: str, admit: Admit) -> None:
         self.actor = actor
@@ -46,6 +49,13 @@ class Pusher:
     ) -> ProtectionVerdict:
         """Judges the valid updates. There are none if the push only stores an object."""
         return ProtectionVerdict({}, None, None)
+
+
+class RecordPusher(Pusher):
+    """A node that writes tags of ``gitquorum/access``, and sends the blob of each."""
+
+    may_lack_files = True
+    is_self_contained = True
 
 
 class ClientPusher(Pusher):

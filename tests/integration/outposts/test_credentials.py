@@ -1,6 +1,7 @@
 """The home region applies an outpost's push even if the credential has expired.
 A revoked credential causes a conflict (H6)."""
 
+from datetime import timedelta
 from unittest.mock import patch
 
 import pytest
@@ -83,6 +84,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
         good = {
             "cleaned": await token(w, "cleaned", minutes=1),
             "ci/reused": await token(w, "reused", minutes=1, refs=("refs/heads/ci/*",)),
+            "left-over": await token(w, "left-over", "bob", minutes=1),
             "key": await key(w, "old-key", ends=today),
             "rotated": await token(w, "rotated", "bob"),
         }
@@ -123,6 +125,8 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
+            monkeypatch.setattr("node.service.admin.token_removal.KEPT", timedelta(days=1))
+            await w.cluster[A].runtime.admin.token_removal.round()
             await w.site.edit({"bob": {"tokens": {"late": None}}, "eve": None})
             assert not any(access.state.token(each.sha256) for each in (good | bad).values())
         assert await arrived(w) == (set(good), set(bad))

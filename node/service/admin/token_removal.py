@@ -1,0 +1,85 @@
+"""Removes job tokens long after they have expired. One responsive node does this.
+
+A new token removes its holder's expired ones (``access/new_tokens.py``), so this finds only what a
+holder's last jobs have left. Tokens with a lifetime in days stay, so that people can rotate them.
+"""
+
+import asyncio
+from datetime import datetime, timedelta
+from functools import partial
+from itertools import islice
+
+import structlog
+
+from node.access import parts
+from node.access.new_tokens import PURGED_MAX
+from node.access.records import SYSTEM, tokens_of, with_fields
+from node.access.state import AccessState
+from node.access.terms import Term
+from node.catalog.repository_edits import Tags, touched
+from node.ports.errors import NodeError
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
+from node.replica.parts import ClusterView, Environment
+from node.service.access.authorizer import Access
+from node.service.admin.lists import ListWriter
+from node.service.admin.part_removal import PAUSE_S, is_responsible
+
+IDLE_S = 3600.0
+KEPT = timedelta(days=7)
+"""For this long, a client is told that its token has expired, and not that it is unknown."""
+
+log = structlog.get_logger()
+
+
+class TokenRemoval:
+    def __init__(
+        self,
+        env: Environment,
+        levels: LevelStore,
+        cluster: ClusterView,
+        access: Access,
+        writer: ListWriter,
+    ) -> None:
+        self._env = env
+        self._levels = levels
+        self._peers = cluster.peers
+        self._access = access
+        self._writer = writer
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await asyncio.sleep(IDLE_S)
+            try:
+                if is_responsible(self._env.config.me, self._peers):
+                    await self.round()
+            except NodeError as error:
+                log.info("expired tokens not removed yet", reason=str(error))
+
+    async def round(self) -> None:
+        """Raises ``NodeError``, also if no majority of the clocks agrees."""
+        holder = self._holder_after("")
+        # An earlier release would take the removal for a revocation (H6).
+        if not holder or not self._levels.current.allows(Feature.TOKEN_REMOVAL):
+            return
+        now = await self._env.clock.confirmed()
+        while holder:
+            removal = partial(_next_removal, holder, now.earliest - KEPT)
+            while removal(self._access.stored):
+                await self._writer.change(SYSTEM, removal)
+                await asyncio.sleep(PAUSE_S)
+            await asyncio.sleep(0)
+            holder = self._holder_after(holder)
+
+    def _holder_after(self, name: str) -> str:
+        return next(self._access.stored.names(Term.JOB_TOKENS, after=name), "")
+
+
+def _next_removal(holder: str, before: datetime, access: AccessState) -> Tags:
+    record = access.record(holder)
+    expired = dict.fromkeys(islice(access.expired_tokens(holder, before), PURGED_MAX))
+    if record is None or not expired:
+        return {}
+    record = with_fields(record, {"tokens": parts.changed(tokens_of(record), expired)})
+    return parts.tags_of({holder: record}) | touched(access.lists, holder)

@@ -1,0 +1,32 @@
+"""Reads the archives of access records (K11) from a data directory, without its node."""
+
+from contextlib import suppress
+from pathlib import Path
+
+from node.access.archive import PREFIX, Archives, Wanted, blobs_in
+from node.access.records import ACCESS_REPOSITORY
+from node.protocol.model.ids import Oid
+from node.storage.git.process import Git
+from node.storage.lfs.disk import FOLDER
+
+
+def archived_blobs(git: Git, data_dir: Path, wanted: Wanted) -> dict[Oid, bytes]:
+    """Omits the blobs that this node lacks. Ask the packs first, because a running node may move a
+    blob to an archive at any time. Blocking."""
+    found = dict[Oid, bytes]()
+    repository = data_dir / f"{ACCESS_REPOSITORY}.git"
+    if wanted and repository.is_dir():
+        for name, oids in Archives(_tags(git, repository)).holding(wanted).items():
+            with suppress(OSError):
+                found |= blobs_in((data_dir / FOLDER / name[:2] / name).read_bytes(), oids)
+    return found
+
+
+def _tags(git: Git, repository: Path) -> list[str]:
+    environment = git.environment({}, {"GIT_DIR": str(repository)})
+    spawned = git.spawn(["for-each-ref", "--format=%(refname)", PREFIX], environment, repository)
+    try:
+        output, _ = spawned.process.communicate()
+    finally:
+        spawned.end()
+    return output.decode(errors="replace").split()

@@ -1,0 +1,165 @@
+"""Old access records move from the packs to archives, and the access log keeps them all (K11)."""
+
+import asyncio
+import random
+from contextlib import asynccontextmanager
+from unittest.mock import patch
+
+import pytest
+
+from node.access.archive import Archives, blobs_in, blocks_of, content_of
+from node.access.records import ACCESS_REPOSITORY, tag_of
+from node.backup.folder import Outline
+from node.ports.errors import AccessRefused, NodeError, StorageError
+from node.protocol.features import Feature
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.object_format import ObjectFormat
+from node.replica.host import ReplicaHost
+from node.service.admin import archiver
+from node.service.admin.lists import ListWriter
+from node.service.read.reads import Consistency
+from node.storage.lfs.disk import FOLDER
+from tests.support.in_process.names import Client, committed
+from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster
+from tests.support.waiting import until
+
+WEB = "acme/web"
+
+
+@pytest.fixture(autouse=True)
+def _small_archives(monkeypatch):
+    monkeypatch.setattr(archiver, "VERSIONS_MAX", 6)
+    monkeypatch.setattr(archiver, "RECENT_VERSIONS", 1)
+    monkeypatch.setattr(archiver, "REST", 0)
+    monkeypatch.setattr(archiver, "IDLE_S", 3600)
+
+
+@asynccontextmanager
+async def edited_often(folder, nodes):
+    """Yields a cluster, and the blob of a record's first version."""
+    settings = {"access": "tokens", "trash_days": 7, "replaced_packs_keep_s": 0.05}
+    async with InProcessCluster(nodes, disks=folder, **settings) as cluster:
+        committed(await Client(cluster, A, OPERATOR).create(WEB))
+        await describe(cluster, "first")
+        first = (await newest(cluster[A])).refs[tag_of(WEB)].oid
+        for number in range(10):
+            await describe(cluster, f"edit {number}")
+        yield cluster, first
+
+
+async def describe(cluster, text):
+    committed(await cluster[A].service.edits.edit(OPERATOR, {WEB: {"about": text}}))
+
+
+async def newest(box):
+    return await box.service.reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+
+
+async def access_log(box):
+    page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE)
+    assert page.next is None
+    return page.changes
+
+
+async def archive(cluster):
+    for box in cluster.boxes.values():
+        await newest(box)
+        await box.runtime.housekeeping.archiver.round()
+
+
+async def wait_collected(box, oid):
+    replica = await box.replica(ACCESS_REPOSITORY)
+    async with asyncio.timeout(60):
+        while await replica.read_blobs(replica.register, [oid]):  # noqa: ASYNC110
+            await asyncio.sleep(0.2)
+
+
+async def test_the_access_log_outlasts_the_collection_and_the_loss_of_copies(tmp_path):
+    async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
+        logged = await access_log(cluster[A])
+        assert len(logged) == 11
+        await archive(cluster)
+        for box in cluster.boxes.values():
+            await wait_collected(box, first)
+            assert await access_log(box) == logged
+        register = await newest(cluster[A])
+        assert Outline.of(register).large_files == {}
+
+        await until(lambda: len(list(tmp_path.glob(f"*/{FOLDER}/??/*"))) == 3 * len(register.files))
+        for path in (tmp_path / B / FOLDER).glob("??/*"):
+            path.chmod(0o600)
+            path.write_bytes(path.read_bytes()[::-1])
+        assert await access_log(cluster[B]) == logged
+        for path in (tmp_path / C / FOLDER).glob("??/*"):
+            path.unlink()
+        assert await access_log(cluster[C]) == logged
+
+
+async def test_names_and_rights_can_be_written_during_and_after_a_collection(tmp_path):
+    async with edited_often(tmp_path, (A,)) as (cluster, first):
+        box = cluster[A]
+        client = Client(cluster, A, OPERATOR)
+        replica = await box.replica(ACCESS_REPOSITORY)
+        async with box.store.repacker._turn:
+            await archive(cluster)
+            assert replica.register.marked_packs
+            with patch.object(box.store._shared, "spare_bytes", lambda: 0):
+                await describe(cluster, "first")
+            committed(await client.create("acme/during"))
+        await until(lambda: not replica.register.marked_packs)
+        committed(await client.create("acme/after"))
+
+        register = await newest(box)
+        current = {ref.oid for ref in register.refs.values()}
+        assert first in current
+        # This fails unless the listed packs have every blob.
+        await box.store.repacker.reach(register.name, register.needs(0).packs, current)
+
+
+async def test_no_record_is_collected_before_it_is_archived(tmp_path, monkeypatch):
+    async with edited_often(tmp_path, (A,)) as (cluster, first):
+        box = cluster[A]
+        logged = await access_log(box)
+        with patch.object(Feature.RECORD_ARCHIVES, "level", 99):
+            await archive(cluster)
+        with (
+            patch.object(ReplicaHost, "read_blobs", return_value={}),
+            pytest.raises(StorageError, match="is missing on this node"),
+        ):
+            await archive(cluster)
+        assert not (await newest(box)).files
+
+        monkeypatch.setattr(archiver, "BYTES_MAX", 200)
+        with (
+            patch.object(ListWriter, "change", side_effect=StorageError("killed")),
+            pytest.raises(StorageError, match="killed"),
+        ):
+            await archive(cluster)
+        with pytest.raises(AccessRefused):
+            await box.service.sweeps.start(ACCESS_REPOSITORY, by=OPERATOR, now=True, orphans=True)
+        register = await newest(box)
+        assert len(register.files) == 1
+        assert not register.marked
+
+        monkeypatch.setattr(archiver, "BYTES_MAX", 10**6)
+        await archive(cluster)
+        await wait_collected(box, first)
+        assert await access_log(box) == logged
+
+        register = await newest(box)
+        housekeeping = box.runtime.housekeeping
+        too_far = Archives(register.refs).last_version + 1
+        await housekeeping.replacing.submit(ChangeKind.MARK, register, keeps_from=too_far)
+        with pytest.raises(NodeError, match="are not archived"):
+            await housekeeping.packing._collector.collect(await newest(box))
+
+
+def test_a_damaged_archive_loses_records_but_never_falsifies_one():
+    contents = (b"record %d" % number for number in range(150))
+    blobs = {ObjectFormat.SHA1.oid_of(b"blob", each): each for each in contents}
+    content = content_of(blocks_of(list(blobs), blobs))
+    assert blobs_in(content, blobs) == blobs
+    for at in (*range(8), *random.Random(0).sample(range(len(content)), 100)):
+        damaged = bytearray(content)
+        damaged[at] ^= 0xFF
+        assert blobs_in(bytes(damaged), blobs).items() < blobs.items()
