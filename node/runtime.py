@@ -76,6 +76,7 @@ from node.quorum_loss.recoverer import RecoveryService
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
+from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
@@ -89,6 +90,7 @@ from node.service.access.authorizer import Access
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
+from node.service.admin.archiver import Archiver
 from node.service.admin.hook_upkeep import HookUpkeep
 from node.service.admin.hooks import HookService
 from node.service.admin.lists import ListWriter
@@ -97,6 +99,7 @@ from node.service.admin.mirrors import MirrorService
 from node.service.admin.part_removal import PartRemoval
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
+from node.service.admin.token_removal import TokenRemoval
 from node.service.backups.scheduler import BackupScheduler
 from node.service.backups.schedules import BackupSchedules
 from node.service.cluster.delegated import DelegatedWrites
@@ -204,7 +207,7 @@ class Runtime:
         self.health = health = Health(base, replication, repairs, placement, adapters)
         self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
         self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
-        self.housekeeping = housekeeping = Housekeeping(base, replication, git)
+        self.housekeeping = housekeeping = Housekeeping(base, replication, git, admin.writer)
 
         self.service = _client_service(
             base=base,
@@ -342,6 +345,8 @@ class Runtime:
         spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
+        spawn(supervisor("the removal of expired tokens", self.admin.token_removal.run))
+        spawn(supervisor("the archiving of access records", self.housekeeping.archiver.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
         spawn(supervisor("the comparison of links", self.health.network.watch))
@@ -507,6 +512,7 @@ class Replication:
         self.replicas = Replicas(env, storage, cluster, activity)
         self.records = Records(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
+        self.old_records = OldRecords(self.replicas, activity.files)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
         self.membership = Membership(
             env=env,
@@ -762,6 +768,7 @@ class Administration:
             env=env,
             storage=storage,
             cluster=cluster,
+            replicas=replicas,
             access=access,
             reads=reads,
             writes=writes,
@@ -781,6 +788,7 @@ class Administration:
             tasks=base.tasks,
         )
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
+        self.token_removal = TokenRemoval(env, levels, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(
             env=env,
@@ -804,7 +812,13 @@ class Administration:
             pushes=git.pushes,
         )
         for_outposts = ReconcilerServices(
-            replicas, access, reads, self.carrier, git.protector, self.names.transitions
+            replicas=replicas,
+            old_records=replication.old_records,
+            access=access,
+            reads=reads,
+            carrier=self.carrier,
+            protector=git.protector,
+            transitions=self.names.transitions,
         )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)
 
@@ -834,7 +848,9 @@ class Administration:
 class Housekeeping:
     """The components that measure the stored data and keep it small."""
 
-    def __init__(self, base: Base, replication: Replication, git: GitServices) -> None:
+    def __init__(
+        self, base: Base, replication: Replication, git: GitServices, writer: ListWriter
+    ) -> None:
         env, storage, cluster, activity = base.parts
         replicas = replication.replicas
         report = activity.report
@@ -842,6 +858,15 @@ class Housekeeping:
         self.old_history = HistoryCompaction(env, storage.journal, report, replicas)
         self.replacing = replacing = PackReplacement(
             env, storage, cluster, replicas, replication.distributor
+        )
+        self.archiver = Archiver(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            replicas=replicas,
+            relays=replication.relays,
+            replacing=replacing,
+            writer=writer,
         )
         self.packing = PackScheduler(
             env=env,
@@ -980,7 +1005,7 @@ def _client_service(
             locks=locks,
             cleanup=admin.cleanup,
         ),
-        access_log=AccessLogReader(journal, replicas, reads),
+        access_log=AccessLogReader(journal, replication.old_records, reads),
         hooks=hooks,
         mirrors=MirrorService(cluster, journal.levels, access, hooks, placement.hooks),
         backups=admin.backups,

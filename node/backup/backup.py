@@ -32,7 +32,16 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
-from node.backup.folder import Backup, Creation, Damaged, Folder, Outline, Saved, file_of
+from node.backup.folder import (
+    Backup,
+    Creation,
+    Damaged,
+    Folder,
+    Outline,
+    Saved,
+    file_of,
+    large_files_of,
+)
 from node.backup.identity import is_from
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
@@ -520,8 +529,7 @@ class Run:
         """Copies the missing large files, continuing past failures.
         Returns the files that could not be copied."""
         lacking = []
-        for entry in register.files.values():
-            file = entry.file
+        for file in large_files_of(register):
             if self._folder.can_reuse(file):
                 continue
             self._progress.report(

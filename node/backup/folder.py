@@ -104,13 +104,20 @@ class Outline:
         packs = (files_of(each.pack) for each in register.packs.values())
         return Outline(
             {file: size for files in packs for file, size in files.items()},
-            {file_of(name, "lfs"): each.file.size_bytes for name, each in register.files.items()},
+            {file_of(file.sha256, "lfs"): file.size_bytes for file in large_files_of(register)},
             unfinished_command(register) or "",
         )
 
     @property
     def files(self) -> dict[str, int]:
         return self.packs | self.large_files
+
+
+def large_files_of(register: Register) -> list[LargeFile]:
+    """A backup has no history, so it omits the archives of old access records (K11)."""
+    if register.repository == ACCESS_REPOSITORY.key:
+        return []
+    return [each.file for each in register.files.values()]
 
 
 @dataclass(frozen=True, slots=True)

@@ -50,6 +50,7 @@ from node.maintenance.housekeeping.gc_roots import root_of
 from node.ports.errors import StorageError
 from node.protocol.model.change import Change, ChangeKind, Request
 from node.protocol.model.ids import ZERO_OID, Oid
+from node.storage.archived_records import archived_blobs
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.read.blobs import read_blobs
 from node.storage.journal.inspection import newest_version
@@ -415,13 +416,21 @@ def _audited_node(home: Home, node: str | None) -> ClusterNode:
 
 @contextmanager
 def records_of(data: Path) -> Iterator[ReadBlobs]:
-    """Reads access records from the node's copy of ``gitquorum/access``."""
+    """Reads access records from the node's copy of ``gitquorum/access``.
+    Archived ones are found only if the IDs are given with their versions (``archive.Wanted``)."""
     threads = Threads(1)
     with tempfile.TemporaryDirectory(prefix="gitquorum-git-") as nowhere:
         git = Git(Path(nowhere), GitLimits(), threads)
         folder = data / ACCESS_REPOSITORY.owner / f"{ACCESS_REPOSITORY.name}.git"
+
+        def read(oids: Collection[Oid]) -> Mapping[Oid, bytes]:
+            found = read_blobs(git, folder, oids) if folder.is_dir() else {}
+            versions = oids if isinstance(oids, Mapping) else {}
+            collected = {oid: version for oid, version in versions.items() if oid not in found}
+            return {**found, **archived_blobs(git, data, collected)}
+
         try:
-            yield lambda oids: read_blobs(git, folder, oids) if folder.is_dir() else {}
+            yield read
         finally:
             threads.close()
 

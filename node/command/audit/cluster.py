@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 
 import msgspec
 
+from node.access import archive
 from node.access.log import Selection
 from node.catalog import backup_schedules
 from node.catalog.nodes import NODES_KEY, decode_nodes
@@ -30,7 +31,7 @@ def list_blobs(change: Change) -> set[Oid]:
 
 def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:
     """Yields (setting, new value) for an update of a cluster record, and nothing for other tags."""
-    if not update.ref.startswith(CLUSTER_PREFIX):
+    if not update.ref.startswith(CLUSTER_PREFIX) or update.ref.startswith(archive.PREFIX):
         return
     old, new = (
         _settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid))

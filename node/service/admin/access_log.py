@@ -18,7 +18,7 @@ from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.replica.replicas import Replicas
+from node.replica.old_records import OldRecords
 from node.service.read.reads import ReadConsistency, Reads
 
 UPDATES_PER_PAGE = 100
@@ -57,9 +57,9 @@ class _Search:
 
 
 class AccessLogReader:
-    def __init__(self, journal: Journal, replicas: Replicas, reads: Reads) -> None:
+    def __init__(self, journal: Journal, old_records: OldRecords, reads: Reads) -> None:
         self._journal = journal
-        self._replicas = replicas
+        self._old_records = old_records
         self._reads = reads
         self._searches = BoundedDict[Period, _Search](SEARCHES_MAX)
         """The searches of first pages, which the following pages reuse."""
@@ -216,8 +216,8 @@ class AccessLogReader:
     async def _with_records(
         self, register: Register, changes: Sequence[Change]
     ) -> Sequence[RecordChange]:
-        wanted = set().union(*map(blobs_of, changes))
-        blobs = await (await self._replicas.get(ACCESS_REPOSITORY.key)).read_blobs(register, wanted)
+        wanted = {oid: change.position.version for change in changes for oid in blobs_of(change)}
+        blobs = await self._old_records.blobs(register, wanted)
         large = sum(map(len, blobs.values())) > INLINE_BYTES_MAX
         return (
             await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)
