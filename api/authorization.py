@@ -20,7 +20,7 @@ from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
-from node.access import rules
+from node.access import expiry, rules
 from node.access.rules import (
     ANONYMOUS,
     CLUSTER,
@@ -34,7 +34,7 @@ from node.access.rules import (
     right_of,
 )
 from node.common.text.hosts import network_of
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, ListUnreadable
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import code_of
@@ -154,6 +154,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", "/-/restoration"): ADMIN,
     ("PUT", "/-/restoration"): ADMIN,
     ("PUT", "/-/restoration/takeover"): ADMIN,
+    ("GET", "/-/expiring"): ADMIN,
     ("GET", "/-/links"): ADMIN,
     ("GET", "/-/links/{node}/rates"): ADMIN,
     ("GET", "/-/upgrade"): ADMIN,
@@ -251,6 +252,16 @@ class Authorizer:
             if by.operator:
                 who = await visitor(access, by)
                 note(access, who, what, "", scope, reads=True)
+        if by.sha256:
+            log_entry_of(scope).token_warning = _token_warning(access, by)
+
+
+def _token_warning(access: Access, by: Credential) -> str:
+    """Uses only the local records, because a probe must neither wait nor fail for a warning."""
+    try:
+        return expiry.warning(rules.identify(access.state, by, access.now), access.now)
+    except ListUnreadable:
+        return ""
 
 
 async def _resolve_target(access: Access, request: Request, by: Credential, on: On) -> Target:

@@ -69,6 +69,8 @@ class RequestLogEntry:
     (``node.common.log_aliases``)."""
     access: dict[str, object] = field(default_factory=dict)
     """The fields of the ``access`` event, if the request is a read that must be logged."""
+    token_warning: str = ""
+    """If set, the response gets it as a header."""
     sent_bytes: int = 0
     """How much of a streamed response has been handed to the connection."""
 

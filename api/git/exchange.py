@@ -70,7 +70,7 @@ class GitExchange:
         self.client = ""
         """Identifies the client for fair queuing."""
         self.warning = ""
-        """A warning about the client's token, shown during a push."""
+        """A warning about the client's token or key, shown during a push or a fetch."""
         self.moved = ""
         """The notice for a client that used the repository's former name (``moved.py``).
         Set only after authorization."""

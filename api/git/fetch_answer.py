@@ -32,7 +32,7 @@ class FetchAnswer:
     def __init__(self, exchange: GitExchange, request: Objects) -> None:
         self._exchange = exchange
         self._request = request
-        self._notice = NoticeInserter(exchange.moved)
+        self._notice = NoticeInserter("\n".join(filter(None, (exchange.warning, exchange.moved))))
         self._left_out = b""
         """The opening bytes that this node has already sent.
         They must be stripped from the start of git's output."""

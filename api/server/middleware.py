@@ -27,6 +27,7 @@ from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.basis import BasisChanged
 from node.access.edit import HookAbsent, HookExists, TokenExists
 from node.access.records import RecordRefused
+from node.answers.expiries import WARNING_HEADER
 from node.catalog.repository_edits import NameTaken
 from node.config import Config
 from node.membership.upgrade import UpgradeRefused
@@ -51,6 +52,7 @@ log = structlog.get_logger(__name__)
 
 _HIDDEN = re.compile(rb"[/\\\x00-\x1f\x7f]")
 _HEADER = b"x-request-id"
+_WARNING = WARNING_HEADER.lower().encode()
 
 
 class RequestMiddleware:
@@ -106,7 +108,7 @@ class RequestMiddleware:
 
 
 class _Answer:
-    """Wraps ``send`` to add the request id to the response.
+    """Wraps ``send`` to add the request id and a token's warning to the response.
     Also records the response's status and start time for the log."""
 
     def __init__(self, send: Send, log_entry: RequestLogEntry) -> None:
@@ -123,6 +125,9 @@ class _Answer:
                 log_entry.accept(location.decode("latin-1"))
             headers = [pair for pair in message.get("headers", ()) if pair[0].lower() != _HEADER]
             headers.append((_HEADER, log_entry.request_id.encode("ascii")))
+            # A forwarded request's response may have the warning already.
+            if log_entry.token_warning and _WARNING not in dict(headers):
+                headers.append((_WARNING, log_entry.token_warning.encode()))
             message = {**message, "headers": headers}
         await self._send(message)
 

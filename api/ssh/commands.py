@@ -14,6 +14,7 @@ from api.ssh.channel import Channel
 from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.forwarding import forward
 from api.ssh.push import push
+from node.access.expiry import warning
 from node.access.rules import SELF, Credential, Right
 from node.peers.outages import Patience
 from node.ports.errors import AccessRefused, ReadUnavailable
@@ -139,4 +140,5 @@ async def _greeting(ssh_context: SshContext, by: Credential) -> str:
     deploys = "/" in who.holder
     name = f"{who.name.rpartition('/')[2]} of {who.holder}" if deploys else who.holder
     address = f"{ssh_context.config.ssh_url}/{who.holder if deploys else 'OWNER/NAME'}.git"
-    return f"Hello {name}. There is no shell here. Clone with: git clone {address}"
+    hello = f"Hello {name}. There is no shell here. Clone with: git clone {address}"
+    return "\n".join(filter(None, (hello, warning(who, ssh_context.service.access.now))))

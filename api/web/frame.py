@@ -21,6 +21,7 @@ from starlette.responses import Response
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.web import static
 from api.web.page_request import Page, PageRequest
+from node.access import expiry
 from node.access.rules import Right
 from node.ports.errors import NodeError
 from node.protocol.model.ids import RepoId
@@ -75,7 +76,9 @@ async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
     labels: list[str] = []
     if req.found:
         [labels] = await labels_of(req, [req.name])
-    frame = req.render("frame.html", page=page, labels=labels, address=static.address, Right=Right)
+    frame = req.render(
+        "frame.html", page=page, labels=labels, address=static.address, Right=Right, expiry=expiry
+    )
     before, _, after = frame.rpartition(b"<!-- middle -->")
     return before, after
 

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import date, timedelta
 from typing import NamedTuple
 
+from node.access.rules import Credential
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.protocol.queries import UseReport
@@ -42,6 +43,20 @@ def identity_of(credential: Token | Key) -> str:
     """Returns the key under which uses are recorded.
     It survives a rename, and differs for a new token with an old name."""
     return credential.sha256 if isinstance(credential, Token) else credential.fingerprint
+
+
+def credential_of(identity: str) -> Credential:
+    return Credential(key=identity) if identity.startswith("SHA256:") else Credential(identity)
+
+
+def dated(ends: date, identity: str = "") -> str:
+    """Returns a second key for the uses of a credential that expires.
+    Such keys sort by their day, and after all identities."""
+    return f"~{ends} {identity}"
+
+
+def identity_in(dated_key: str) -> str:
+    return dated_key.partition(" ")[2]
 
 
 def combined(

@@ -48,9 +48,6 @@ UNDECIDED_EXPIRY = (
     "or use another node"
 )
 
-WARNING_DAYS = 14
-"""Pushes print a warning when the token expires within this many days."""
-
 
 class Right(IntEnum):
     """A level of access that a client holds or a request requires.
@@ -463,18 +460,6 @@ def decide(
     else:
         reason = f"{needs}, and {who.holder} has {has}: ask an {max(right, Right.ADMIN)}"
     return Decision(Ruling.FORBIDDEN, who, reason)
-
-
-def warning(who: Who, now: datetime) -> str:
-    """Returns a warning if the credential expires soon, or an empty string.
-    Tokens that last only minutes get no warning."""
-    if who.ends is None or who.expires_at or (who.ends - now.date()).days >= WARNING_DAYS:
-        return ""
-    command = "key add" if who.noun == "key" else "token rotate"
-    return (
-        f"warning: the {who.noun} {who.name} ends on {who.ends}: "
-        f"get a new one with gitquorum {command}, or from an admin"
-    )
 
 
 def hidden(who: Who, repository: Name) -> Decision:

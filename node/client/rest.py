@@ -26,8 +26,9 @@ from typing import Any, Protocol, TypeVar, cast, overload
 from urllib.parse import quote, urlsplit
 
 from node.answers.common import Page
+from node.answers.expiries import WARNING_HEADER
 from node.answers.problems import Problem
-from node.client import names, trust
+from node.client import names, token_warning, trust
 from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
@@ -312,6 +313,7 @@ class Connection:
                 with suppress(BrokenPipeError, ConnectionResetError):
                     http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
                 response = http.getresponse()
+            token_warning.note(response.headers.get(WARNING_HEADER))
             with response:
                 yield Response(self._url, response)
                 reusable = response.isclosed() or response.length == 0

@@ -78,6 +78,14 @@ def save(login: Login, user: str, token: str, ca: str) -> None:
     _keep([*(each for each in logins() if not set(each.urls) & set(login.urls)), login])
 
 
+def replace_token(old: str, new: str) -> None:
+    """Gives the new token to every login that has the old one."""
+    for login in logins():
+        if login.token == old:
+            file = login.credential_file
+            write_private_text(file, read_text(file).replace(old, new))
+
+
 def remove(login: Login) -> None:
     _keep([each for each in logins() if each != login])
 

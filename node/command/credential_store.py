@@ -11,6 +11,7 @@ No secret is passed on a command line, where ``ps`` would show it.
 import os
 import threading
 import time
+from collections.abc import Mapping
 from urllib.parse import urlsplit
 
 from node.client import git, store
@@ -87,8 +88,23 @@ class CredentialStore:
         with self._lock:
             if url not in self._own:
                 login = None if self._home.has_node(url) else store.find(url)
-                self._own[url] = login.token if login else self._from_git(url)
+                self._own[url] = login.token if login else self._from_git(url).get("password", "")
             return self._own[url]
+
+    def replace_own(self, url: str, new: str) -> bool:
+        """Saves a new token wherever the user's own one is saved. Returns whether later commands
+        will use it. Raises ``CommandError`` and ``OSError``."""
+        old = self.own(url)
+        store.replace_token(old, new)
+        cluster = self._cluster()
+        if cluster and cluster.account and old in git_credentials.secrets(self._home):
+            git_credentials.store(self._home, cluster, new)
+        saved = self._from_git(url)
+        if saved.get("password") == old:
+            self._git_credential("approve", saved | {"password": new})
+        with self._lock:
+            self._own.clear()
+        return self.own(url) == new
 
     def operator(self, to: str = "") -> str:
         """Signs an operator's secret with the first readable node key, if any.
@@ -145,26 +161,28 @@ class CredentialStore:
         except CommandError:
             return None
 
-    def _from_git(self, url: str) -> str:
-        """Returns the password that git would send.
-        Git may query its helpers, but does not prompt the user."""
-        settings = git_credentials.settings(self._home) if self._cluster() else []
-        quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
+    def _from_git(self, url: str) -> dict[str, str]:
+        """Returns the fields of the credential that git would send."""
         protocol, host = _address(url)
         path = urlsplit(url).path.strip("/")
+        return self._git_credential("fill", {"protocol": protocol, "host": host, "path": path})
+
+    def _git_credential(self, action: str, fields: Mapping[str, str]) -> dict[str, str]:
+        """Git may query its helpers, but does not prompt the user."""
+        settings = git_credentials.settings(self._home) if self._cluster() else []
+        quiet = {"GIT_TERMINAL_PROMPT": "0", "GIT_ASKPASS": "", "GCM_INTERACTIVE": "never"}
+        lines = [f"{name}={value}\n" for name, value in fields.items() if value]
         try:
             done = git.run(
                 "credential",
-                "fill",
-                given=f"protocol={protocol}\nhost={host}\n"
-                + (f"path={path}\n" if path else "")
-                + "\n",
+                action,
+                given="".join(lines) + "\n",
                 environment={**os.environ, **settings_environment(settings, os.environ), **quiet},
             )
         except CommandError:
-            return ""
+            return {}
         found = dict(line.partition("=")[::2] for line in done.stdout.splitlines())
-        return found.get("password", "") if done.returncode == 0 else ""
+        return found if done.returncode == 0 else {}
 
 
 def _address(url: str) -> Address:

@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from inspect import Parameter, Signature, signature
 from typing import Annotated, Any, get_args, get_origin
 
+from node.client import token_warning
 from node.client.progress import reporting_requests_to
 from node.command.local.home import Home
 from node.command.options import Apply, At, From, Json, Yes, home_of
@@ -26,7 +27,8 @@ def callback_for(function: Function, before: Callable[[], None]) -> Callable[...
 
     def callback(**given: Any) -> None:
         before()
-        with reporting_requests_to(Output()):
+        output = Output()
+        with reporting_requests_to(output), token_warning.shown_afterwards(output):
             _call(function, given, {})
 
     unique = {each.name: each for each in _parsed(function)}.values()

@@ -217,6 +217,13 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
                 "When the TLS certificate or its CA expires. Absent without one.",
             )
         ),
+        optional(
+            gauge(
+                "token_end_timestamp_seconds",
+                "When the first token or SSH key that is in use on this node expires. "
+                "Absent if none does within 14 days.",
+            )
+        ),
         gauge("clock_seconds", "The current time on this node's clock."),
         optional(
             gauge(

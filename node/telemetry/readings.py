@@ -6,7 +6,9 @@ adapters.
 """
 
 import time
+from calendar import timegm
 from collections.abc import Iterator, Mapping, Sequence
+from datetime import timedelta
 from math import inf
 from typing import TypeVar
 
@@ -29,6 +31,7 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.report import Report
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
+from node.service.access.expiries import Expiries
 from node.service.backups.report import oldest_age_s
 from node.service.cluster.readiness import NodeReadiness, SshState
 from node.service.cluster.status import DataStatus
@@ -75,9 +78,14 @@ def of_state(
         yield Reading("clock_skew_seconds", env.clock.skew_s)
 
 
-def of_credentials(access: Access, certificate: ServerCertificate | None) -> Iterator[Reading]:
+def of_credentials(
+    access: Access, expiries: Expiries, certificate: ServerCertificate | None
+) -> Iterator[Reading]:
     if not access.open:
         yield Reading("access_age_seconds", access.age_s)
+    if expiries.first_end:
+        refused_from = expiries.first_end + timedelta(days=1)
+        yield Reading("token_end_timestamp_seconds", timegm(refused_from.timetuple()))
     if certificate is not None:
         yield Reading("certificate_end_timestamp_seconds", certificate.ends_at.timestamp())
 

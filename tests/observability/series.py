@@ -151,6 +151,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "looked_timestamp_seconds": 0,
         "look_interval_seconds": 6 * HOUR,
         "certificate_end_timestamp_seconds": 60 * DAY,
+        "token_end_timestamp_seconds": 13 * DAY,
         "clock_seconds": lambda time: time - 1,  # a node caches its metrics for a second
         "clock_skew_seconds": 0,
         "history_whole": 1,

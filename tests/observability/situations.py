@@ -282,10 +282,11 @@ def a_peer_signs_with_an_unknown_key(main: Scraped) -> None:
     )
 
 
-@situation(62, "NotLooked node-1", "CertificateEnds node-2", busy=False)
-def a_scrub_hangs_and_a_certificate_has_13_days_left(main: Scraped) -> None:
+@situation(62, "NotLooked node-1", "CertificateEnds node-2", "TokenEnds", busy=False)
+def a_scrub_hangs_and_a_certificate_and_a_token_end_soon(main: Scraped) -> None:
     main.set("looked_timestamp_seconds", -19 * HOUR, node="node-1")
     main.set("certificate_end_timestamp_seconds", 13 * DAY, node="node-2")
+    main.set("token_end_timestamp_seconds", 6 * DAY, node="node-3")
 
 
 @situation(7, "ClockOff node-1", "ClockOff node-2")

@@ -38,6 +38,7 @@ gate_waiting repository_bytes""",
         "slot_wait_seconds_total capacity_cores capacity_memory_bytes"
     ),
     "tests/unit/service/test_degradation.py": "degraded",
+    "tests/unit/service/test_expiries.py": "token_end_timestamp_seconds",
     "tests/unit/membership/test_upgrade.py": "level",
     "tests/unit/service/test_backup_schedules.py": (
         "backup_age_seconds backup_overdue backup_unverified"

@@ -160,6 +160,7 @@ TABLE = {
     ("POST", "/-/backup-schedules/runs"): OPERATORS,
     ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
+    ("GET", "/-/expiring"): ROOTS,
     ("GET", "/-/restoration"): ROOTS,
     ("PUT", "/-/restoration"): ROOTS,
     ("PUT", "/-/restoration/takeover"): ROOTS,

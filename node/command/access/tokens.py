@@ -5,6 +5,7 @@ A secret is printed once. Only the secret goes to stdout, so ``TOKEN=$(gitquorum
 works. The rest of the line goes to stderr.
 """
 
+import os
 import sys
 from collections.abc import Sequence
 from contextlib import suppress
@@ -17,6 +18,7 @@ from node.access.basis import basis_of
 from node.access.protect import full_pattern
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
+from node.client import token_warning
 from node.client.errors import CommandError, Exit
 from node.client.records import (
     change,
@@ -30,7 +32,7 @@ from node.client.records import (
 from node.client.rest import NodeSilent, authorization, linearizable_reads, request
 from node.client.writes import redone, settled, write
 from node.command.access.last_use import described, last_uses
-from node.command.credential_store import CredentialStore
+from node.command.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
 from node.command.output import Output, table
@@ -122,6 +124,11 @@ def _holder(url: NodeUrl, user: User, repo: Repo) -> Holder:
 TokenHolder = Annotated[Holder, From(_holder)]
 
 
+def _wallet(context: typer.Context) -> CredentialStore:
+    wallet: CredentialStore = context.obj.wallet
+    return wallet
+
+
 def create(
     url: NodeUrl,
     holder: TokenHolder,
@@ -158,9 +165,13 @@ def rotate(
     *,
     days: Days = None,
     minutes: Minutes = None,
+    wallet: Annotated[CredentialStore | None, From(_wallet)] = None,
 ) -> None:
-    """Replace a token. The old one works for another day."""
+    """Replace a token. The old one works for another day.
+
+    If you are signed in with it, your saved login gets the new one."""
     _check_lifetime(days, minutes)
+    own = _caller(url, own=True)
 
     def attempt() -> tuple[ShownToken, TokenMade]:
         token = _held(url, holder, name)
@@ -181,8 +192,26 @@ def rotate(
 
     token, made = redone(attempt)
     _show(made, holder, name, output)
-    caveat = ", unless it expires first" if "expires_at" in token else ""
+    caveat = ", unless it expires first" if token.get("ends") else ""
     output.progress(f"the old one works until the end of tomorrow{caveat}")
+    if wallet and own and own.get("name", "").removesuffix("~") == made["name"]:
+        _stay_signed_in(url, made["token"], wallet, output)
+
+
+def _stay_signed_in(url: str, secret: str, wallet: CredentialStore, output: Output) -> None:
+    """The secret has been printed, so a failure to save it loses nothing."""
+    token_warning.forget()
+    try:
+        is_saved = wallet.replace_own(url, secret)
+    except (CommandError, OSError) as error:
+        output.warning(f"the new token was not saved: {error}")
+        is_saved = False
+    if is_saved:
+        output.progress("you are now signed in with the new one; replace any other copy yourself")
+    elif os.environ.get(TOKEN_VARIABLE):
+        output.warning(f"{TOKEN_VARIABLE} still has the old token: set it to the new one")
+    else:
+        output.warning(f"you still use the old token; enter the new one at: gitquorum login {url}")
 
 
 def issue(
@@ -298,6 +327,8 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     changed = change(url, {holder.name: {"tokens": removed}}, failed, check_with=check_with)
     if not changed:
         raise CommandError(f"{holder.name} has no token {name}; see: {check_with}", Exit.NOT_FOUND)
+    if is_in_use:
+        token_warning.forget()
     left, said = found or made_by(url, token)
     result = {"revoked": token, "left": left}
     output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
@@ -314,6 +345,8 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
         has_keys = bool(held.get("keys"))
 
     change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
+    if found:
+        token_warning.forget()
     left, said = found or made_by(url, holder.name)
     if has_keys:
         said.append(
@@ -324,11 +357,11 @@ def revoke_all(url: str, holder: Holder, output: Output) -> None:
     output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
 
 
-def _caller(url: str) -> WhoAmI | None:
+def _caller(url: str, *, own: bool = False) -> WhoAmI | None:
     """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if
     it needs a revoked token."""
     with suppress(CommandError, NodeSilent):
-        return request(url, "GET", "/whoami").body_as(WhoAmI)
+        return request(url, "GET", "/whoami", headers=authorization(url, own=own)).body_as(WhoAmI)
     return None
 
 
@@ -363,6 +396,7 @@ def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
         if who.get("account") not in holders:
             raise
         after = {}
+        token_warning.forget()
         output.warning(
             "your token is revoked too; to check for tokens created meanwhile, run as operator: "
             "gitquorum access log"

@@ -201,6 +201,15 @@ groups:
           summary: "{{ $labels.cluster }}: the TLS certificate of {{ $labels.node }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/run/monitoring.md#certificateends
 
+      # By now, the token's users have had a week of warnings.
+      - alert: TokenEnds
+        expr: min by (cluster) (gitquorum_token_end_timestamp_seconds) - time() < 7 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: a token or SSH key that is in use expires in {{ $value | humanizeDuration }}"
+          runbook: docs/run/monitoring.md#tokenends
+
       - alert: ClockOff
         expr: abs(gitquorum_clock_seconds - timestamp(gitquorum_clock_seconds)) > 5
         for: 5m

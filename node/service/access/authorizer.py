@@ -31,6 +31,7 @@ import structlog
 
 from node.access import logins, operators, rules, sessions
 from node.access import tickets as lfs_tickets
+from node.access.expiry import announced_end
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import (
     CLUSTER,
@@ -408,7 +409,7 @@ class Access:
         decision = rules.decide(self.state, credential, latest, right, on)
         used = credential.key or credential.sha256
         if used and not (decision.who.problem or credential.login):
-            self.uses.note(used, time.best_ms // DAY_MS)
+            self.uses.note(used, time.best_ms // DAY_MS, announced_end(decision.who))
         if (
             decision.answer is Ruling.UNIDENTIFIED
             and decision.who.problem

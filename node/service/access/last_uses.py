@@ -9,12 +9,13 @@ precise (``access/last_use.py``).
 import asyncio
 from collections.abc import Mapping
 from contextlib import suppress
+from datetime import date
 from hashlib import sha256
 from typing import TypeVar
 
 import structlog
 
-from node.access.last_use import KEPT_DAYS, LastUse, combined, identity_of
+from node.access.last_use import KEPT_DAYS, LastUse, combined, dated, identity_in, identity_of
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.catalog.repository_edits import DAY_MS
@@ -24,7 +25,7 @@ from node.ports.journal import Journal
 from node.ports.uses import Coverage, UseFile
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
-from node.protocol.queries import UseQuery, UseReport
+from node.protocol.queries import CREDENTIALS_MAX, UseQuery, UseReport
 from node.service.access.authorizer import Access
 
 SAVE_AFTER_S = 30.0
@@ -96,6 +97,23 @@ class LastUses:
             self._on_failure(error)
             saved = {}
         return UseReport(tuple((saved | unsaved).items()), self._coverage())
+
+    async def ending(self, first: date, before: date, limit: int) -> list[tuple[str, int]]:
+        """Returns the credentials whose end lay in this range when this node accepted them, in the
+        order of their ends. Each has the day of its last use here. Raises ``StorageError``."""
+        start = dated(first)
+        end = dated(before)
+        days = {key: day for key, day in self._recent.unsaved.items() if start < key < end}
+        if self._file:
+            try:
+                following = await self._file.unused(self._today + 1, start, limit)
+                keys = [key for key in following if key < end]
+                for at in range(0, len(keys), CREDENTIALS_MAX):
+                    days = await self._file.days(keys[at : at + CREDENTIALS_MAX]) | days
+            except StorageError as error:
+                self._on_failure(error)
+                raise
+        return [(identity_in(key), days[key]) for key in sorted(days)[:limit]]
 
     def on_nodes_changed(self) -> None:
         self._coverage()

@@ -2,7 +2,9 @@
 This is all that a request does to record a use."""
 
 import asyncio
+from datetime import date
 
+from node.access.last_use import dated
 from node.common.bounded_dict import BoundedDict
 
 NOTED_MAX = 20_000
@@ -20,7 +22,12 @@ class RecentUses:
         """Set when ``unsaved`` has grown."""
         self._noted = BoundedDict[str, int](NOTED_MAX)
 
-    def note(self, credential: str, day: int) -> None:
+    def note(self, credential: str, day: int, ends: date | None = None) -> None:
+        self._note(credential, day)
+        if ends:
+            self._note(dated(ends, credential), day)
+
+    def _note(self, credential: str, day: int) -> None:
         if self._noted.get(credential) == day:
             return
         if len(self.unsaved) < UNSAVED_MAX or credential in self.unsaved:

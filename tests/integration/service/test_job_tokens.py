@@ -5,9 +5,10 @@ import json
 
 import pytest
 
+from node.access.expiry import warning
 from node.access.protect import refused
 from node.access.records import RecordRefused, encode
-from node.access.rules import Credential, Right, Ruling, identify, warning
+from node.access.rules import Credential, Right, Ruling, identify
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.refs import Ref
 from node.service.admin.access_edits import TokenRequest
