@@ -42,6 +42,7 @@ from api.rest.names import NameRoutes
 from api.rest.operations.backups import BackupRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
+from api.rest.operations.expiries import ExpiryRoutes
 from api.rest.operations.health import HealthRoutes
 from api.rest.operations.links import LinkRoutes
 from api.rest.operations.nodes import NodeRoutes
@@ -152,6 +153,7 @@ def create_app(
         AccessRoutes(service, config).router,
         DepartureRoutes(service, config).router,
         LastUseRoutes(service).router,
+        ExpiryRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,
         PreviewRoutes(service, config).router,

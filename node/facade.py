@@ -6,6 +6,7 @@ from node.membership.upgrade import Upgrade
 from node.outposts.service import OutpostService
 from node.quorum_loss.recoverer import RecoveryService
 from node.service.access.authorizer import Access
+from node.service.access.expiries import Expiries
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
@@ -49,6 +50,7 @@ class Service:
 
     status: NodeStatus
     access: Access
+    expiries: Expiries
     last_uses: LastUses
     routing: NodeRouting
     reads: Reads

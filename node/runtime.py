@@ -87,6 +87,7 @@ from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.moves import Transfers
 from node.replica.transfer.relay import Relays
 from node.service.access.authorizer import Access
+from node.service.access.expiries import Expiries
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
@@ -342,6 +343,7 @@ class Runtime:
         spawn(supervisor("the saving of peers' epochs", peers.epochs.run))
         spawn(supervisor("the refresh of access rights", self.service.access.run))
         spawn(supervisor("the saving of last uses", self.placement.last_uses.run))
+        spawn(supervisor("the search for expiring tokens", self.placement.expiries.run))
         spawn(supervisor("the cleanup of removed names", self.admin.cleanup.run))
         spawn(supervisor("the list of repositories", self.service.names.transitions.run))
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
@@ -426,7 +428,9 @@ class Runtime:
         yield from readings.of_state(
             self.env, self.storage, self.readiness, self.membership, self.replication.replicas
         )
-        yield from readings.of_credentials(access, self.adapters.certificate)
+        yield from readings.of_credentials(
+            access, self.placement.expiries, self.adapters.certificate
+        )
         yield from readings.of_peers(report, self.cluster.peers)
         yield from readings.of_trouble(
             self.activity.alarms, access, self.readiness.ssh, self.base.traces
@@ -582,6 +586,7 @@ class Placement:
             index_folder=adapters.index_folder,
         )
         self.last_uses = LastUses(self.access, cluster.peers, storage.journal, adapters.uses)
+        self.expiries = Expiries(self.access, self.last_uses)
         self.hooks = Sender(
             env=env,
             storage=storage,
@@ -912,6 +917,7 @@ def _client_service(
         status=health.status,
         links=health.links,
         access=access,
+        expiries=placement.expiries,
         last_uses=placement.last_uses,
         routing=NodeRouting(
             env=env,

@@ -27,6 +27,7 @@ from node.command.doctor import (
     certificates,
     disks,
     dns,
+    expiries,
     founding,
     incomplete,
     journals,
@@ -250,6 +251,7 @@ def _check_nodes(home: Home, cluster: Cluster, found: list[Check], *, every: boo
     found += webhooks.hooks_run(statuses)
     found += mirrors.mirrors_run(statuses)
     found += backups.scheduled_backups(statuses)
+    found += expiries.expiring_credentials(statuses, every=every)
     found += founding.rescued(statuses)
     found += leftovers.unfinished_renames(statuses)
     found += leftovers.left_behind(statuses, every=every)
