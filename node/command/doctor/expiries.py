@@ -2,9 +2,10 @@
 Each node knows only the uses that it has served, so all are asked."""
 
 from node.answers.expiries import ExpiringCredential, ExpiringCredentials
+from node.checks.check import Check, listed
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
-from node.command.doctor.check import NODES_AT_ONCE, Check, Statuses, listed
+from node.command.doctor.statuses import NODES_AT_ONCE, Statuses
 from node.command.local.home import ClusterNode
 
 CHECK = "expiry"
