@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.catalog.backup_schedules import Plan
+from node.client.errors import CommandError
 from node.command.schedule.options import USUAL, PlanOptions
 from node.command.schedule.removals import dropped_retention
 
@@ -55,3 +56,9 @@ def test_an_update_changes_only_the_given_options():
 )
 def test_only_a_shorter_retention_is_announced(old, new, said):
     assert list(dropped_retention(old, new)) == said
+
+
+def test_an_update_never_makes_a_schedule_delete_that_has_kept_everything():
+    old = Plan("/backup", "node-1", every_h=1, at_minute=5, keep={})
+    with pytest.raises(CommandError, match="already keeps all"):
+        PlanOptions(keep_monthly=36).updated(old, {"keep_monthly"})
