@@ -35,7 +35,7 @@ from node.command.audit.cluster import (
 )
 from node.command.audit.coverage import Coverage
 from node.command.audit.history import History
-from node.command.audit.proof import Checked, Proofs, gaps
+from node.command.audit.proof import Checked, Proofs, gaps, present_at
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.integrity.journals import JournalReader, reading
@@ -199,7 +199,8 @@ def write(
     absent = disk_set(
         each for each in elsewhere(journal, proofs.lists) if not ids or each in ids
     ).keys()
-    rows = chain(proofs.changes(history), gaps(history), unreadable)
+    unlisted = (_unreadable(tag, version) for tag, version in proofs.unreadable.items())
+    rows = chain(proofs.changes(history), gaps(history), unreadable, unlisted)
     while page := list(islice(rows, PAGE)):
         records = [row.change for row in page if row.change and _changes_rights(row.change)]
         versions = {
@@ -250,13 +251,11 @@ def _read_access(
     ``rights`` the present records, and returns a flaw for each unreadable one."""
     access = ACCESS_REPOSITORY.key
     if not history.covers(access):
+        version = history.journal.read(newest_version, access)
         tags = proofs.read_present(history, read)
         if tags is not None:
-            version = history.journal.read(newest_version, access)
-            return [
-                Checked(access, version, None, f"the record {tag} cannot be read on this node")
-                for tag in rights.load(tags, read)
-            ]
+            missing = rights.load(tags, present_at(version, read))
+            return [_unreadable(tag, version) for tag in missing]
         Output().warning(
             f"the newest change of {access} does not prove the present rights, "
             "so all of its history is verified"
@@ -264,6 +263,11 @@ def _read_access(
         history.cover(access)
     proofs.read_lists(history, read)
     return []
+
+
+def _unreadable(tag: str, version: int) -> Checked:
+    flaw = f"the record {tag} cannot be read on this node"
+    return Checked(ACCESS_REPOSITORY.key, version, None, flaw)
 
 
 def _changes_rights(change: Change) -> bool:

@@ -83,12 +83,16 @@ class IncomingCopies:
         missing = await shortfall(self._storage, replica, version, message.lost)
         if message.thorough and not missing:
             missing = await self._check_thoroughly(replica, message.lost)
-        copying = bool(missing) and await self._is_backfilling(replica)
+        copying = bool(missing) and await self._is_backfilling(replica, message.lost)
         return _state(replica, missing, copying=copying)
 
-    async def _is_backfilling(self, replica: ReplicaHost) -> bool:
+    async def _is_backfilling(self, replica: ReplicaHost, lost: Lost) -> bool:
         if replica.aside or replica.repository in self._activity.transfers.unfilled:
             return False
+        if replica.repository == ACCESS_REPOSITORY.key:
+            archives = await lacking_files(self._storage.store, replica.register, lost)
+            if archives:
+                return self._activity.files.lost.isdisjoint(archives)
         return bool(await self._storage.journal.skipped(replica.repository))
 
     async def _check_thoroughly(self, replica: ReplicaHost, lost: Lost) -> str:

@@ -34,6 +34,7 @@ LONG_PERIOD = (
     "this range of time is too long to search for changes that a wrong clock has put out of order; "
     "to be sure of all changes, ask for a shorter range, or for none"
 )
+LOST_RECORDS = "some old access records are lost or unreadable, so this log may be incomplete"
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,10 +100,11 @@ class AccessLogReader:
             changes.append(entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         last = changes[-1].position.version if changes else register.position.version
+        records = await self._of_period(register, changes, period)
         return AccessLogPage(
-            await self._of_period(register, changes, period),
+            records,
             last if last < spans[-1][-1] else None,
-            (*notes, *await self._clock_warnings(changes, span, period)),
+            (*notes, *_loss_notes(records), *await self._clock_warnings(changes, span, period)),
         )
 
     async def backward(
@@ -112,7 +114,7 @@ class AccessLogReader:
         this node's history. The page's ``next`` is the ``until`` of the page before it.
 
         Raises:
-            HistorySkipped, Busy.
+            HistorySkipped, ReadUnavailable, Busy.
         """
         spans, notes = await self._spans(register, period, anew=until == register.position.version)
         span = next((each for each in reversed(spans) if each.start <= until), None)
@@ -137,10 +139,11 @@ class AccessLogReader:
             changes.insert(0, entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         earlier = changes[0].base.version if changes else 0
+        records = await self._of_period(register, changes, period)
         return AccessLogPage(
-            await self._of_period(register, changes, period),
+            records,
             earlier if earlier >= spans[0].start else None,
-            (*notes, *await self._clock_warnings(changes, span, period)),
+            (*notes, *_loss_notes(records), *await self._clock_warnings(changes, span, period)),
         )
 
     async def version_before(self, register: Register, at_ms: float) -> int:
@@ -222,6 +225,12 @@ class AccessLogReader:
         return (
             await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)
         )
+
+
+def _loss_notes(records: Iterable[RecordChange]) -> list[str]:
+    """The note names no record, because every reader sees it."""
+    is_incomplete = any(each.problem or each.repository_id == "" for each in records)
+    return [LOST_RECORDS] if is_incomplete else []
 
 
 def _decoded(changes: Iterable[Change], blobs: Mapping[Oid, bytes]) -> tuple[RecordChange, ...]:

@@ -10,12 +10,16 @@ import pytest
 from node.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.folder import Outline
-from node.ports.errors import AccessRefused, NodeError, StorageError
+from node.outposts.credentials import Credentials
+from node.outposts.ref_history import Admission
+from node.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
 from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.register import preferred
 from node.replica.host import ReplicaHost
 from node.service.admin import archiver
+from node.service.admin.access_log import LOST_RECORDS
 from node.service.admin.lists import ListWriter
 from node.service.read.reads import Consistency
 from node.storage.lfs.disk import FOLDER
@@ -93,6 +97,58 @@ async def test_the_access_log_outlasts_the_collection_and_the_loss_of_copies(tmp
         for path in (tmp_path / C / FOLDER).glob("??/*"):
             path.unlink()
         assert await access_log(cluster[C]) == logged
+
+
+async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_path):
+    async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
+        box = cluster[A]
+        logged = await access_log(box)
+        runtime = box.runtime
+        credentials = Credentials(
+            cluster.config(A),
+            box.journal,
+            runtime.cluster.peers,
+            runtime.replication.replicas,
+            runtime.replication.old_records,
+            box.service.access,
+            WEB,
+        )
+        admission = Admission(f"{WEB}/ci", logged[0].version, at_ms=0)
+        await archive(cluster)
+        await wait_collected(box, first)
+        register = await newest(box)
+        await until(lambda: len(list(tmp_path.glob(f"*/{FOLDER}/??/*"))) == 3 * len(register.files))
+        snapshot = {path: path.read_bytes() for path in (tmp_path / B / FOLDER).glob("??/*")}
+        for path in tmp_path.glob(f"*/{FOLDER}/??/*"):
+            path.unlink()
+
+        page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE)
+        assert page.notes == (LOST_RECORDS,)
+        assert "are lost" in (await credentials.of(admission)).flaw
+
+        cluster.network.down.add(C)
+        with pytest.raises(ReadUnavailable, match="archive"):
+            await access_log(box)
+        with pytest.raises(ReadUnavailable, match="archive"):
+            await credentials.of(admission)
+
+        for path, content in snapshot.items():
+            path.write_bytes(content)
+        assert await access_log(box) == logged
+
+
+async def test_another_voter_steps_in_once_an_archive_is_overdue(tmp_path, monkeypatch):
+    async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
+        register = await newest(cluster[A])
+        idle = cluster[preferred(register.repository, register.voters, (A, B, C))]
+        config = idle.runtime.housekeeping.archiver._env.config
+        monkeypatch.setitem(vars(config), "sweep_share", 0)
+        await archive(cluster)
+        assert not (await newest(idle)).files
+        monkeypatch.setattr(archiver, "OVERDUE_S", 1e-6)
+        await archive(cluster)
+        assert (await newest(idle)).files
+        await wait_collected(idle, first)
 
 
 async def test_names_and_rights_can_be_written_during_and_after_a_collection(tmp_path):

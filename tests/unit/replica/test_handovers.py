@@ -229,6 +229,23 @@ async def test_a_drain_does_not_end_while_a_voter_lacks_old_access_history(monke
 
 
 @simulated
+async def test_a_newcomer_votes_without_the_archives_and_the_drain_waits_for_them(monkeypatch):
+    async with Placed(6) as cluster:
+        monkeypatch.setattr(handovers, "RECENT_VERSIONS", 0)
+        voters = cluster.voters(ACCESS_REPOSITORY).nodes
+        leaver = voters[-1]
+        cluster.lose(lambda sender, _, it: sender not in voters and isinstance(it, DownloadFile))
+        register = (await cluster[voters[0]].replica(ACCESS_REPOSITORY)).register
+        await cluster[voters[0]].runtime.housekeeping.archiver._store(register, 1, b"an archive")
+        await cluster.drain(leaver, voters[0])
+        await cluster.wait_for(lambda: leaver not in cluster.voters(ACCESS_REPOSITORY).nodes)
+        await cluster.settle(30)
+        assert cluster.progress(leaver).copies == 1
+        cluster.heal()
+        await cluster.wait_for(lambda: not cluster.progress(leaver).copies)
+
+
+@simulated
 async def test_a_handover_requires_a_majority_of_the_new_voters_to_have_caught_up():
     async with Placed() as cluster:
         cluster.lose(lambda _, to, message: about(message, CheckCopy))

@@ -7,11 +7,14 @@ from dataclasses import replace
 
 import pytest
 
+from node.access.archive import tags_by_blob
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
+from node.catalog.repositories import ENTRY_PREFIX
 from node.command.audit.audit import proofs_for
 from node.command.audit.cluster import list_blobs
 from node.command.audit.history import History
+from node.command.audit.proof import Proofs
 from node.command.audit.writers import Json
 from node.command.integrity.journals import reading
 from node.common import period
@@ -128,3 +131,38 @@ def test_an_audit_of_a_period_verifies_the_handovers_before_it(
     flaws = run(recorded, tmp_path, Json(), period=Period(since_ms=2**45))
     assert bool(flaws) == is_forged
     assert ("all of its history" in capsys.readouterr().err) == is_forged
+
+
+def test_the_audit_finds_list_entries_that_were_archived_meanwhile(recorded, tmp_path):
+    asyncio.run(keep(recorded.entries, tmp_path))
+    changes = [
+        each.change for each in recorded.entries if each.change.repository == ACCESS_REPOSITORY.key
+    ]
+    named = {each.position.version: tags_by_blob(each) for each in changes}
+    named[max(named) + 1] = recorded.blobs  # a change during the audit replaces everything
+
+    def from_archives(wanted):
+        return {
+            oid: recorded.blobs[oid] for oid, version in wanted.items() if oid in named[version]
+        }
+
+    for read in (Proofs.read_lists, Proofs.read_present):
+        proofs = Proofs(recorded.config)
+        with reading(tmp_path) as journal:
+            read(proofs, History(journal), from_archives)
+        assert proofs.lists.name_of("bob/web") == "bob/site"
+        assert not proofs.unreadable
+
+
+@pytest.mark.parametrize("since_ms", [0, 2**45])
+def test_the_audit_reports_a_list_entry_that_it_cannot_read(
+    recorded, tmp_path, capsys, monkeypatch, since_ms
+):
+    asyncio.run(keep(recorded.entries, tmp_path))
+    monkeypatch.setattr(period, "NEIGHBORS", 1)
+    for entry in recorded.entries:
+        for oid, tag in tags_by_blob(entry.change).items():
+            if tag.startswith(ENTRY_PREFIX):
+                monkeypatch.delitem(recorded.blobs, oid, raising=False)
+    assert run(recorded, tmp_path, Json(), period=Period(since_ms=since_ms))
+    assert f"the record {ENTRY_PREFIX}" in capsys.readouterr().out
