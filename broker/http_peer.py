@@ -23,7 +23,7 @@ from node.common.dialer import Dialer, watched_by
 from node.common.resolver import refresh
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
-from node.ports.errors import NoAnswer, PeerRefused, PeerUnreachable
+from node.ports.errors import NoAnswer, NotOnPeer, PeerRefused, PeerUnreachable
 from node.protocol.model.reasons import Reason
 
 PROBES = "link-probe"
@@ -271,6 +271,8 @@ def _refusal(
         # Nodes before 0.7.0 send no code, and some put a space after the colon. JSON escapes any
         # quoted text.
         wrong_version = b'"detail":"wrong version: ' in body.replace(b'": "', b'":"')
+    if status == 404 and content_type == PROBLEM:
+        return NotOnPeer(said, wrong_version=wrong_version)
     if certain:
         return PeerRefused(said, wrong_version=wrong_version)
     return NoAnswer(said, wrong_version=wrong_version)

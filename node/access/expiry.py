@@ -53,7 +53,8 @@ def advice(who: Who) -> str:
 
 
 def renewal(who: Who) -> str:
-    """Returns the command that renews a credential, and keeps its limits."""
+    """Returns the command that renews a credential for a year, whatever its lifetime was.
+    The scope and the ref patterns stay the same."""
     label = who.name.rpartition("/")[2]
     holder = ("--repo" if "/" in who.holder else "--user", who.holder)
     if who.noun != "key":

@@ -44,6 +44,10 @@ class _RecordChange(NamedTuple):
     actor: str
 
 
+class _RecordLost(Exception):
+    """A version of a record is missing, so a revocation cannot be ruled out."""
+
+
 class Credentials:
     def __init__(
         self,
@@ -66,6 +70,12 @@ class Credentials:
     async def of(self, admission: Admission) -> Credential:
         """Returns the push's credential for ``rules.decide``.
         If history lacks its label, returns the current credential."""
+        try:
+            return await self._follow(admission)
+        except _RecordLost:
+            return Credential(flaw=f"the old access records of {admission.actor} are lost")
+
+    async def _follow(self, admission: Admission) -> Credential:
         recorded, _, label = admission.actor.rpartition("/")
         if self._access.open or recorded in ("", "operator"):
             return Credential(actor=admission.actor)
@@ -156,12 +166,14 @@ class Credentials:
     async def _read(
         self, register: Register, version: int, tag: RefName, oid: Oid, touched: Touched
     ) -> Record | None:
-        """Raises ``RecordRefused`` for a record that is lost or damaged."""
+        """Raises ``_RecordLost``, or ``RecordRefused`` for a damaged record."""
         if oid == ZERO_OID:
             return None
         wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
         blobs = await self._old_records.blobs(register, dict.fromkeys(wanted, version))
-        return with_entries(decode(name_of(tag), blobs.get(oid, b"")), touched, blobs)
+        if wanted - blobs.keys():
+            raise _RecordLost
+        return with_entries(decode(name_of(tag), blobs[oid]), touched, blobs)
 
 
 def _present(access: AccessState, holder: str, credential: Held) -> str:

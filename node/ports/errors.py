@@ -86,6 +86,10 @@ class PeerRefused(PeerUnreachable):
     """The request was answered with a refusal, so the network has carried it."""
 
 
+class NotOnPeer(PeerRefused):
+    """The peer answered that it does not have what was requested."""
+
+
 class NoAnswer(TransportError):
     """No reply arrived in time. The request may still have been delivered."""
 
@@ -315,6 +319,10 @@ class ReadUnavailable(ReadRefused):
     """Either a linearizable read found no majority in time, or this replica is set aside and serves
     no reads. In the first case, a read with ``local`` consistency would succeed, possibly with
     stale data."""
+
+
+class FileLost(ReadUnavailable):
+    """Every node has answered that it lacks a large file."""
 
 
 class NoMajority(ReadUnavailable):

@@ -6,7 +6,7 @@ from contextlib import aclosing, suppress
 
 from node.access.archive import Archives, Wanted, blobs_in
 from node.access.records import ACCESS_REPOSITORY
-from node.ports.errors import FileRefused, ReadUnavailable
+from node.ports.errors import FileLost, FileRefused, ReadUnavailable
 from node.ports.stored import as_bytes
 from node.protocol.model.ids import Oid
 from node.protocol.model.lfs import LargeFile
@@ -26,7 +26,7 @@ class OldRecords:
 
     async def blobs(self, register: Register, wanted: Wanted) -> dict[Oid, bytes]:
         """Reads blobs of ``register`` or of earlier versions, and omits those that are lost.
-        Raises ``NodeError``."""
+        Raises ``ReadUnavailable`` if an archive is out of reach, or another ``NodeError``."""
         replica = await self._replicas.get(ACCESS_REPOSITORY.key)
         found = dict(await replica.read_blobs(register, wanted.keys()))
         collected = {oid: version for oid, version in wanted.items() if oid not in found}
@@ -42,13 +42,19 @@ class OldRecords:
         return found
 
     async def _content(self, file: LargeFile) -> bytes:
-        """Returns nothing if no reachable node has the file. A read that finds damage removes this
+        """Returns nothing if every node lacks the file. A read that finds damage removes this
         node's copy, so the second one asks a peer."""
-        with suppress(ReadUnavailable):
+        try:
             with suppress(FileRefused):
                 return await self._read(file)
             return await self._read(file)
-        return b""
+        except FileLost:
+            return b""
+        except ReadUnavailable as error:
+            raise ReadUnavailable(
+                "no reachable node has an archive of old access records; try again, "
+                "and tell an admin to run: gitquorum doctor"
+            ) from error
 
     async def _read(self, file: LargeFile) -> bytes:
         async with aclosing(as_bytes(self._files.read(file, 0))) as pieces:

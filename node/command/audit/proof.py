@@ -14,7 +14,7 @@ Other nodes still have them.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from itertools import count
@@ -65,6 +65,8 @@ class Proofs:
         self.lists = Lists()
         self.renames: Mapping[str, str] = {}
         """The present name of each renamed account or group, by its former names."""
+        self.unreadable: DiskMap[RefName, int] = DiskMap(int)
+        """The tags of the lists whose blobs are missing, each with a version that needs it."""
         self._founders = sets
         self._handed_to: DiskMap[str, VoterSet] = DiskMap(VoterSet)
         """Maps each repository to the voters named by its most recently checked handover."""
@@ -92,6 +94,7 @@ class Proofs:
         """Reads the lists and the renames from all history of ``gitquorum/access``.
         Call this before ``changes``, as a change may precede its repository's entry."""
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
+        versions: DiskMap[RefName, int] = DiskMap(int)
         self._handed_to.clear()
         for row in history.rows(ACCESS, history.spans(ACCESS)):
             change = self._check(history, row).change
@@ -100,8 +103,11 @@ class Proofs:
             for update in (*updates_of(change), *list_updates(change)):
                 if update.ref.startswith((OWNER_PREFIX, *LIST_PREFIXES)):
                     oids[update.ref] = update.new
+                    versions[update.ref] = row.version
             self._trust_nodes_in(change, read)
-        self._take_lists(oids, read)
+        named_at = DiskMap(int, ((oid, versions[tag]) for tag, oid in oids.items()))
+        missing = self._take_lists(oids, lambda some: read({oid: named_at[oid] for oid in some}))
+        self.unreadable.update((tag, versions[tag]) for tag in missing)
 
     def read_present(self, history: History, read: ReadBlobs) -> Mapping[RefName, Oid] | None:
         """Like ``read_lists``, but reads the present tags of ``gitquorum/access``.
@@ -116,7 +122,8 @@ class Proofs:
         newest = self._proven(history, ACCESS, version)
         if newest is None or newest.value != value:
             return None
-        self._take_lists(oids, read)
+        missing = self._take_lists(oids, present_at(version, read))
+        self.unreadable.update((tag, version) for tag in missing)
         if NODES_KEY in self.lists.cluster:
             self.trust(decode_nodes(self.lists.cluster[NODES_KEY]))
         return oids
@@ -140,14 +147,23 @@ class Proofs:
                 checked = replace(checked, warning=history.period.clock_warning(at_ms, change))
             yield checked
 
-    def _take_lists(self, oids: Mapping[RefName, Oid], read: ReadBlobs) -> None:
+    def _take_lists(self, oids: Mapping[RefName, Oid], read: ReadBlobs) -> Iterable[RefName]:
+        """Returns the tags of the lists whose blobs are missing."""
+        missing: DiskMap[Oid, bool] = DiskMap(bool)
+
+        def read_entries(some: Collection[Oid]) -> Mapping[Oid, bytes]:
+            blobs = read(some)
+            missing.update((oid, True) for oid in some if oid not in blobs)
+            return blobs
+
         def below(*prefixes: str) -> Iterator[tuple[RefName, Oid]]:
             existing = ((tag, oid) for tag, oid in oids.items() if oid != ZERO_OID)
             return ((tag, oid) for tag, oid in existing if tag.startswith(prefixes))
 
-        self.lists = lists_of(below(*LIST_PREFIXES), read)
+        self.lists = lists_of(below(*LIST_PREFIXES), read_entries)
         owners = ((tag.removeprefix(OWNER_PREFIX), oid) for tag, oid in below(OWNER_PREFIX))
         self.renames = renames_of(owners, read)
+        return (tag for tag, oid in below(*LIST_PREFIXES) if oid in missing) if missing else ()
 
     def _trust_nodes_in(self, change: Change, read: ReadBlobs) -> None:
         for update in list_updates(change):
@@ -155,6 +171,8 @@ class Proofs:
                 blob = read({update.new: change.position.version}).get(update.new)
                 if blob:
                     self.trust(decode_nodes(blob))
+                elif not update.deletes:
+                    self.unreadable[NODES_TAG] = change.position.version
 
     def _skip(
         self, history: History, repository: str, span: range, read: ReadBlobs | None = None
@@ -269,6 +287,12 @@ class Proofs:
 
     def _verify(self, node: NodeId, message: bytes, signature: bytes) -> bool:
         return verify_by(self._keys.get(node, ()), message, signature)
+
+
+def present_at(version: int, read: ReadBlobs) -> ReadBlobs:
+    """Reads blobs that were current at ``version``. Such a blob is collected only after a later
+    change has replaced it, so it is sought in the archive of the changes that follow (K11)."""
+    return lambda oids: read(dict.fromkeys(oids, version + 1))
 
 
 def gaps(history: History) -> Iterator[Checked]:

@@ -16,6 +16,7 @@ from itertools import islice
 
 import structlog
 
+from node.access.records import ACCESS_REPOSITORY
 from node.common.backoff import Backoff
 from node.common.logs import Throttle
 from node.maintenance.repair.repairer import RepairReport
@@ -251,7 +252,13 @@ class LfsReconciler:
         )
         actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
         problem = ""
-        if lost:
+        if lost and register.repository == ACCESS_REPOSITORY.key:
+            problem = (
+                "archives of old access records were not fetched; start any node that is down, "
+                "or copy them from .lfs on an old disk or snapshot to the same path in this node's "
+                "data directory, and verify again; present rights do not depend on them"
+            )
+        elif lost:
             problem = (
                 "large files were not fetched; if no node has them, "
                 "run git lfs push --all origin in a clone"

@@ -3,7 +3,7 @@ replaced voter drops its copy.
 
 A majority of the new voters must have all history (P3). If the staying voters are such a majority,
 the newcomer votes as soon as it has the recent history, and backfills the rest (K10). The replaced
-voter keeps its copy until then (P13).
+voter keeps its copy until then (P13). The archives of access records count as old history (K11).
 """
 
 import asyncio
@@ -143,6 +143,8 @@ class Handovers:
             lost = await lost_here(self._storage, self._activity, register)
             if deferred > lost.versions[1]:
                 lost = replace(lost, versions=(1, deferred))
+            if deferred and repository == ACCESS_REPOSITORY.key:
+                lost = replace(lost, files=tuple(register.files))
             message = MakeCopy(repository, register.position, holders, size, urgent, lost)
             state = await self._cluster.peers.request(node, message, timeout_s=REQUEST_TIMEOUT_S)
             register = (await self._replicas.get(repository)).register

@@ -7,7 +7,7 @@ A copy counts only once it is complete, verified and durable.
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from itertools import islice
 
 import structlog
@@ -15,7 +15,15 @@ import structlog
 from node.common.tasks import Tasks
 from node.config import Config
 from node.peers.peers import Peers
-from node.ports.errors import FileRefused, NoAnswer, ReadUnavailable, StorageError, TransportError
+from node.ports.errors import (
+    FileLost,
+    FileRefused,
+    NoAnswer,
+    NotOnPeer,
+    ReadUnavailable,
+    StorageError,
+    TransportError,
+)
 from node.ports.large_files import FileStore, IncomingFile
 from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile
@@ -264,7 +272,7 @@ class FileCopies:
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
         """Stream a file to a client, from this node's copy if possible and otherwise from a peer.
-        Raises ``NodeError``."""
+        Raises ``FileLost`` if no node has it, or another ``NodeError``."""
         own = await self.own(file, offset)
         if own is not None:
             try:
@@ -278,17 +286,24 @@ class FileCopies:
                     raise
 
         self.want([file])
+        lacking = set[NodeId]()
         for holder in self._holders:
             pieces = self._peers.download(
                 holder, DownloadFile(file, offset), stall_s=self._config.stage_stall_timeout_s
             )
-            with suppress(TransportError):
+            try:
                 async with aclosing(pieces):
                     async for piece in pieces:
                         yield piece
                         offset += len(piece)
                 return
-        raise ReadUnavailable(
+            except NotOnPeer:
+                lacking.add(holder)
+            except TransportError:
+                continue
+        is_lost = lacking >= self._peers.others and await self._store.lacking([file])
+        failure = FileLost if is_lost else ReadUnavailable
+        raise failure(
             "no reachable node has this large file; try again, and tell an admin to run: "
             "gitquorum doctor"
         )

@@ -8,7 +8,8 @@ trail can grow without slowing a rejoin, a repack or a backup. One voter takes t
 3. Once enough is archived, it begins an ordinary garbage collection that keeps all later versions.
 
 The tags are the only record of progress. An archive depends only on history, and not on a clock, so
-a node that takes over after step 1 builds the same one.
+a node that takes over after step 1 builds the same one. The preferred voter goes first. It may be
+unable to archive, so the others step in by rank once an archive is overdue.
 """
 
 import asyncio
@@ -43,6 +44,8 @@ from node.service.write.push import as_stream
 
 IDLE_S = 60.0
 RETRY_S = 600.0
+OVERDUE_S = 3600.0
+"""A voter leaves a due archive to each live voter that ranks before it for this long."""
 REST = 4
 """After each archive, the node pauses for this multiple of the time that it took."""
 RECENT_VERSIONS = 1024
@@ -74,6 +77,8 @@ class Archiver:
         self._relays = relays
         self._replacing = replacing
         self._writer = writer
+        self._due: tuple[int, float] | None = None
+        """The version after which an archive is due, and when this node first noticed that."""
 
     async def run(self) -> None:
         """Runs until cancelled."""
@@ -88,27 +93,43 @@ class Archiver:
     async def round(self) -> None:
         """Archives all that is due. Raises ``NodeError``."""
         clock = self._env.clock
-        while register := self._register_if_responsible():
+        has_archived = False
+        while register := self._register_if_allowed():
+            rank = 0 if has_archived else self._rank(register)
             archived = Archives(register.refs.resident).last_version
             since = max(archived, register.deleted_at_version)
             if register.position.version < since + VERSIONS_MAX + RECENT_VERSIONS:
-                await self._collect_if_due(register, archived)
+                if rank == 0:
+                    await self._collect_if_due(register, archived)
+                return
+            if self._due_for_s(since) < rank * OVERDUE_S:
                 return
             began_at = clock.now()
             last, content = await self._build(register, since)
             await self._store(register, last, content)
+            has_archived = True
             await asyncio.sleep(REST * (clock.now() - began_at))
 
-    def _register_if_responsible(self) -> Register | None:
+    def _register_if_allowed(self) -> Register | None:
         config = self._env.config
         allowed = self._storage.journal.levels.current.allows(Feature.RECORD_ARCHIVES)
         replica = self._replicas.peek(ACCESS_REPOSITORY.key)
         if not (allowed and config.sweep_share and self._replicas.open and replica):
             return None
         register = replica.register
-        alive = set(register.voters.nodes) - self._peers.suspected
-        is_mine = preferred(register.repository, register.voters, alive) == config.me
-        return register if is_mine else None
+        return register if config.me in register.voters.nodes else None
+
+    def _rank(self, register: Register) -> int:
+        """Returns how many live voters are preferred to this one."""
+        me = self._env.config.me
+        alive = set(register.voters.others(me)) - self._peers.suspected
+        return sum(preferred(register.repository, register.voters, (me, it)) == it for it in alive)
+
+    def _due_for_s(self, since: int) -> float:
+        now = self._env.clock.now()
+        if self._due is None or self._due[0] != since:
+            self._due = since, now
+        return now - self._due[1]
 
     async def _build(self, register: Register, since: int) -> tuple[int, bytes]:
         """Returns the last version and the content of the archive that follows ``since``."""

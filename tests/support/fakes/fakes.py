@@ -37,6 +37,7 @@ from node.ports.errors import (
     DiskRefused,
     NoAnswer,
     NodeError,
+    NotOnPeer,
     PackRefused,
     PeerRefused,
     PeerUnreachable,
@@ -369,7 +370,7 @@ class FakePeers:
         chunks = await place.download(self._me, message) if place.download else None
         left = message.size_bytes - message.offset
         if chunks is None:
-            raise PeerUnreachable(f"{message.name} is not at {to}")
+            raise NotOnPeer(f"{message.name} is not at {to}")
         async for chunk in chunks:
             try:
                 async with asyncio.timeout(stall_s):

@@ -7,7 +7,7 @@ import pytest
 from broker.codec import EnvelopeRefused
 from broker.direct_server import DirectServer
 from broker.http_peer import _refusal
-from node.ports.errors import NotAMember, PeerRefused
+from node.ports.errors import NotAMember, NotOnPeer, PeerRefused
 from node.protocol.model.reasons import Reason, reason_of
 from tests.support.in_process.runtime import simulated
 
@@ -51,3 +51,9 @@ def test_a_body_that_is_no_problem_document_is_a_refusal_without_a_code(body):
     error = _refusal("node-2", "ping", 503, body)
     assert isinstance(error, PeerRefused)
     assert reason_of(error.sentence) is None
+
+
+def test_only_a_404_from_the_node_itself_means_that_it_lacks_a_file():
+    assert isinstance(_refusal("node-2", "download", 404, b"{}"), NotOnPeer)
+    assert not isinstance(_refusal("node-2", "download", 503, b"{}"), NotOnPeer)
+    assert not isinstance(_refusal("node-2", "download", 404, b"", "text/html"), NotOnPeer)
