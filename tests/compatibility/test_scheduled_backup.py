@@ -89,8 +89,8 @@ def check_restore(release, tmp_path, source_of):
     with machines.unpacked(release, tmp_path) as ((first, *_), laptop, expected):
         keys = shared_keys(first)
         shutil.rmtree(first.folder)
-        for unit in first.unit.parent.glob("gitquorum*.*"):
-            unit.unlink()
+        shutil.rmtree(first.unit.parent)
+        first.unit.parent.mkdir()
 
         source = source_of(first)
         restored = first.run(
