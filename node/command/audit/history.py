@@ -15,6 +15,7 @@ from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.command.integrity.journals import JournalReader
 from node.common.period import ALWAYS, Period, union, with_neighbors
 from node.ports.errors import JournalRefused
+from node.protocol.model.ids import RepoId
 from node.storage.journal import inspection
 from node.storage.journal.codec import read_change
 from node.storage.journal.inspection import ChangeRow
@@ -128,7 +129,7 @@ class History:
         after, before = self.period.txn_bounds
         while after:
             found, after = self.journal.read(dated, after, before)
-            by_repository: dict[str, list[range]] = {}
+            by_repository: dict[RepoId, list[range]] = {}
             for repository, span in found:
                 by_repository.setdefault(repository, []).append(span)
             for repository, spans in by_repository.items():

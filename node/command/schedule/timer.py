@@ -9,6 +9,7 @@ from node.command.backup.machine import save_schedule
 from node.command.deploy.machines import PROGRAM, UNITS
 from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.setup import service
+from node.common.platform.installation import BACKUP
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
 
 SERVICE_UNIT = """\
@@ -66,7 +67,7 @@ def timer_folder(home: MachineNode) -> str | None:
 
 def timer_keep() -> int | None:
     """Returns how many backups this machine's timer keeps, if that is known."""
-    unit = system_path(UNITS) / f"{service.BACKUP}.service"
+    unit = system_path(UNITS) / f"{BACKUP}.service"
     found = re.search(r" --keep (\d+)", unit.read_text()) if unit.exists() else None
     return int(found[1]) if found else None
 

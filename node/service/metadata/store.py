@@ -162,8 +162,8 @@ class MetadataStore:
         try:
             while write.result is None:
                 async with queue.turn:
-                    if write.result is not None:
-                        break
+                    if write.result is not None:  # another caller's batch has written it
+                        break  # type: ignore[unreachable]
                     if clock.now() - began_at > self._env.config.timing.limit_s:
                         waited = (
                             f"waited {self._env.config.timing.limit_s:g} s for other "
