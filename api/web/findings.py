@@ -5,6 +5,7 @@ from dataclasses import dataclass
 
 from api.rest.hooks import shown_hook
 from api.rest.mirrors import shown_mirror
+from api.rest.operations.expiries import shown_expiring
 from api.rest.operations.health import ACCESS_UNKNOWN, health_of, why_not_ready
 from api.rest.operations.nodes import shown_nodes
 from api.rest.operations.restoration import shown_restoration
@@ -14,6 +15,7 @@ from node.catalog.restoration import restoration_of
 from node.checks import nodes
 from node.checks.backups import scheduled_backups
 from node.checks.check import Check, NodeStatus
+from node.checks.expiries import of_expiring
 from node.checks.health import of_health
 from node.checks.mirrors import of_mirrors
 from node.checks.outposts import of_outpost
@@ -79,6 +81,7 @@ def _of_records(service: Service, me: _Member) -> list[Check]:
     listed = shown_nodes(service.nodes.report())
     found = nodes.enough_copies(listed, local=me.is_here) + nodes.zones_known(listed)
     found += of_restoration(shown_restoration(restoration_of(service.access.state.lists)))
+    found += of_expiring(shown_expiring(service.expiries.latest))
     found += of_webhooks(map(shown_hook, service.hooks.overview(CHECKED_MAX)))
     mirrors = service.mirrors.overview(CHECKED_MAX)
     found += of_mirrors([shown_mirror(each) for each in mirrors if each.state != "unknown"])

@@ -8,6 +8,7 @@ from api.rest.parameters import only
 from node.access.expiry import renewal
 from node.answers.expiries import ExpiringCredential, ExpiringCredentials
 from node.facade import Service
+from node.service.access.expiries import Expiring
 
 
 class ExpiryRoutes:
@@ -20,14 +21,17 @@ class ExpiryRoutes:
         # Refresh if possible; without a majority, local records are still useful.
         await self._service.access.try_refresh()
         found = await self._service.expiries.find()
-        shown = [
-            ExpiringCredential(
-                name=who.name,
-                kind=who.noun,
-                ends=str(who.ends),
-                last_admin=who == found.last_admin,
-                renewal=renewal(who),
-            )
-            for who in found.credentials
-        ]
-        return answer(ExpiringCredentials(credentials=shown))
+        return answer(ExpiringCredentials(credentials=shown_expiring(found)))
+
+
+def shown_expiring(found: Expiring) -> list[ExpiringCredential]:
+    return [
+        ExpiringCredential(
+            name=who.name,
+            kind=who.noun,
+            ends=str(who.ends),
+            last_admin=who == found.last_admin,
+            renewal=renewal(who),
+        )
+        for who in found.credentials
+    ]

@@ -33,8 +33,12 @@ class Expiries:
     def __init__(self, access: Access, last_uses: LastUses) -> None:
         self._access = access
         self._last_uses = last_uses
-        self.first_end: date | None = None
-        """The earliest last day that the latest search has found."""
+        self.latest = Expiring([], None)
+        """The result of the latest search."""
+
+    @property
+    def first_end(self) -> date | None:
+        return self.latest.credentials[0].ends if self.latest.credentials else None
 
     async def find(self) -> Expiring:
         """Raises ``StorageError`` and ``ListUnreadable``."""
@@ -54,12 +58,11 @@ class Expiries:
         last_admin = last_admin_token(access.state, now)
         if last_admin:
             found.add(last_admin)
-        credentials = sorted(found, key=by_end)
-        self.first_end = credentials[0].ends if credentials else None
-        return Expiring(credentials, last_admin)
+        self.latest = Expiring(sorted(found, key=by_end), last_admin)
+        return self.latest
 
     async def run(self) -> None:
-        """Keeps ``first_end`` current until this task is cancelled."""
+        """Keeps ``latest`` current until this task is cancelled."""
         while True:
             with suppress(NodeError):  # the damage is reported where it is found
                 await self.find()

@@ -17,9 +17,12 @@ async def test_admins_see_what_doctor_says_in_the_same_words(tmp_path, capsys):
         await here.service.names.set_trash_days(30, by=OPERATOR)
         await here.service.backups.set("operator", Plan("s3://company/git"), "")
         await here.service.restorations.begin(Restoration(), by=OPERATOR)
+        token = (await shell.run("token create soon --user ada --days 3")).out
+        await shell.run("repo list", token=token)
         said = await shell.run("doctor --json")
         found = [each for each in json.loads(said.out) if each["state"] != "ok"]
-        assert {each["check"] for each in found} >= {"replicas", "settings", "restored", "backup"}
+        checks = {each["check"] for each in found}
+        assert checks >= {"replicas", "settings", "restored", "backup", "expiry"}
 
         page = await admin.reads("/-/cluster")
         reduced = await user.reads("/-/cluster")
