@@ -325,7 +325,6 @@ _TABLE = (
         ((1, "k1"), (1, "h124"), (4, "k2")),
         Budget(claims=2),
         first=3,
-        apart=(1, 3),
         prompt=True,
     ),
     Bound(
