@@ -41,6 +41,7 @@ from broker.amqp import AmqpTransport
 from broker.codec import Codec
 from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
+from node.answers.nodes import IgnoredSetting
 from node.catalog.nodes import NodeRecord
 from node.common.dialer import Dialer
 from node.common.logs import configure
@@ -132,9 +133,8 @@ def serve(config_path: Path, log_file: Path | None = None) -> None:
         configure(config.log_level, log_file)
         if opened:
             log.warning("access stays open", reason=STAYS_OPEN)
-        for ignored in overridden_settings(read_toml(config_path), os.environ):
-            log_ignored(ignored)
-        asyncio.run(_serve(config))
+        overridden = list(overridden_settings(read_toml(config_path), os.environ))
+        asyncio.run(_serve(config, overridden))
     except ValidationError as error:
         sys.stderr.write(f"gitquorum: {config_path}: {plain(error)}\n")
         raise SystemExit(1) from None
@@ -159,7 +159,7 @@ def raise_file_limit() -> None:
         resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
-async def _serve(config: Config) -> None:
+async def _serve(config: Config, overridden: list[IgnoredSetting]) -> None:
     former = await asyncio.to_thread(reset_if_requested, config.data_dir, config.private_key)
     if former:
         log.warning("node reset", kept=str(former))
@@ -182,6 +182,8 @@ async def _serve(config: Config) -> None:
         )
 
     following: SqliteJournal | None = await asyncio.to_thread(open_, "")
+    for ignored in overridden:
+        log_ignored(ignored)
     again = False
     while (journal := following) is not None:
         try:

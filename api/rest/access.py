@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 from fastapi import Header, Query, Request, Response
+from pydantic import BeforeValidator
 
 from api.access_log import visible_changes
 from api.authorization import by, is_admin, visitor
@@ -69,10 +70,16 @@ from node.service.routing import to_first_voter
 Account = Annotated[
     str | None, Query(max_length=64, description="Show only changes made by or to this account.")
 ]
+ISO_TIME = BeforeValidator(datetime.fromisoformat)
+"""Without this, a year alone would be read as seconds since 1970."""
 FromTime = Annotated[
-    datetime | None, Query(alias="from", description="Show only changes from this time on.")
+    datetime | None,
+    ISO_TIME,
+    Query(alias="from", description="Show only changes from this time on."),
 ]
-BeforeTime = Annotated[datetime | None, Query(description="Show only changes before this time.")]
+BeforeTime = Annotated[
+    datetime | None, ISO_TIME, Query(description="Show only changes before this time.")
+]
 OneAccount = Annotated[
     str | None,
     Query(max_length=64, description="Show only this account, and what everybody may do."),

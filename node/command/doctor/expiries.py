@@ -29,7 +29,7 @@ def expiring_credentials(statuses: Statuses, *, every: bool) -> list[Check]:
 
 def _expiring_at(node: ClusterNode) -> list[ExpiringCredential] | None:
     try:
-        return get(node.url, "/-/expiring").require("", ExpiringCredentials)["credentials"]
+        return get(node.url, "/-/expiring").require("", ExpiringCredentials).get("credentials")
     except NodeSilent:
         return None
     except CommandError as error:

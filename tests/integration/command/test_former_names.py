@@ -107,8 +107,8 @@ PARAMETERS = {
 }
 """The query parameters of REST that take a name."""
 OTHER_PARAMETERS = """
-    action cursor dry_run entries hand_over ignore_case incomplete limit now path permanent q ref
-    regex rev revoke role since until
+    action before cursor dry_run entries from hand_over ignore_case incomplete limit now path
+    permanent q ref regex rev revoke role since until
 """
 BY_ID = ("/-/trash/", "/-/copies/", "/-/stored/", "/snapshots/", "/scrub/", "/repair/")
 

@@ -263,7 +263,7 @@ async def test_the_pages_say_what_has_happened_to_the_wiki(tmp_path):
             ),
             (
                 {"do": "rename", "name": "root/app"},
-                f"CI jobs. The same happens to the wiki {WIKI}.",
+                f"push mirrors. The same happens to the wiki {WIKI}.",
             ),
             ({"do": "delete"}, f"The wiki {WIKI} is moved to the trash too."),
             ({"do": "delete", **sure}, f"The wiki {WIKI} was moved to the trash too."),

@@ -28,7 +28,7 @@ def test_each_token_is_noted_once_and_the_admins_last_one_comes_first(monkeypatc
     answers = (many, many, listing("zoe/first", ends="2028-01-09", last_admin=True))
     found = details(monkeypatch, *answers)
     assert found[0].startswith("the token zoe/first ends on 2028-01-09, and no cluster admin")
-    assert found[SHOWN :] == ["21 tokens and keys expire soon, and only 10 are shown"]
+    assert found[SHOWN:] == ["21 tokens and keys expire soon, and only 10 are shown"]
     assert len(details(monkeypatch, *answers, every=True)) == 21
 
 
