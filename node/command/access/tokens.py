@@ -361,7 +361,8 @@ def _caller(url: str, *, own: bool = False) -> WhoAmI | None:
     """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if
     it needs a revoked token."""
     with suppress(CommandError, NodeSilent):
-        return request(url, "GET", "/whoami", headers=authorization(url, own=own)).body_as(WhoAmI)
+        headers = authorization(url, own=own)
+        return request(url, "GET", "/whoami", headers=headers).body_as(WhoAmI)
     return None
 
 

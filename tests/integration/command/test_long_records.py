@@ -3,7 +3,6 @@ export, import and restore."""
 
 import json
 import re
-from functools import partial
 
 import pytest
 
@@ -203,7 +202,7 @@ def test_a_revocation_waits_for_the_search_of_all_records_only_if_that_needs_the
     node.do("PATCH", "/access", {"p001": {"tokens": held}})
     steps = []
     monkeypatch.setattr(
-        tokens, "request", partial(request, headers={"Authorization": f"Bearer {caller}"})
+        tokens, "authorization", lambda *_, **__: {"Authorization": f"Bearer {caller}"}
     )
     monkeypatch.setattr(tokens, "made_by", lambda *_: steps.append("search") or ([], []))
     monkeypatch.setattr(
