@@ -4,18 +4,17 @@ import hashlib
 import hmac
 import json
 import shutil
-import tempfile
 import tomllib
 from contextlib import closing
 from dataclasses import replace
 from itertools import product
 from operator import itemgetter
-from pathlib import Path
 
 import pytest
 from standardwebhooks import Webhook
 
 from tests.compatibility import deferred, interface, level_4, level_5, machines, metadata, receiver
+from tests.compatibility.checks import check_no_data_was_given_up, clone
 from tests.compatibility.fixtures import (
     FAR_NODE,
     FOLDER,
@@ -29,7 +28,7 @@ from tests.compatibility.fixtures import (
     richest,
     unpack,
 )
-from tests.support.cluster.harness import Work, free_port_range, git, refs_of
+from tests.support.cluster.harness import free_port_range, git, refs_of
 from tests.support.values.ssh import need
 from tests.support.waiting import wait
 
@@ -279,17 +278,6 @@ def start(cluster):
     check_no_data_was_given_up(cluster)
 
 
-def check_no_data_was_given_up(cluster):
-    """Checks that no node has discarded its data and rejoined.
-    The first incarnation is 1, or 2 for a node added later."""
-    for node in cluster.nodes:
-        incarnation = 2 if "node_list" in cluster.expected and node != 1 else 1
-        assert cluster.read(node, "/health")["incarnation"] == incarnation, (
-            f"node-{node} gave up its data and rejoined"
-        )
-        assert '"damage found"' not in cluster.log(node)
-
-
 def push(cluster):
     work = clone(cluster, 1, "alice/project")
     commit = work.commit()
@@ -298,20 +286,6 @@ def push(cluster):
         listed = work.git("ls-remote", cluster.remote(node, "alice/project"))
         assert refs_of(listed.out)["refs/heads/main"] == commit
     return commit
-
-
-def clone(cluster, node, name, *options):
-    path = Path(tempfile.mkdtemp(dir=cluster.folder))
-    git(
-        "-c",
-        "transfer.fsckObjects=true",
-        "clone",
-        *options,
-        cluster.remote(node, name),
-        ".",
-        cwd=path,
-    )
-    return Work(path)
 
 
 def check_node(cluster, node):

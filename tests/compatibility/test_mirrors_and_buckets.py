@@ -6,9 +6,9 @@ from contextlib import closing, contextmanager
 import pytest
 
 from tests.compatibility import level_6, other_hosts
+from tests.compatibility.checks import check_no_data_was_given_up, clone
 from tests.compatibility.fixtures import TIMEOUT_S, having, restricted, unpack
 from tests.compatibility.level_6 import WEB
-from tests.compatibility.test_data import check_no_data_was_given_up, clone
 from tests.support.waiting import wait
 
 BUCKET = (other_hosts.BACKUPS, *other_hosts.BUCKET_OPTIONS)

@@ -31,7 +31,7 @@ INDEX_PAGES_MAX = 100
 """How many pages of the index of transactions are searched for one period."""
 SEARCHES_MAX = 32
 LONG_PERIOD = (
-    "this range of time is too long to search for changes that a wrong clock has put out of order; "
+    "only 5 million requests were searched for changes that a wrong clock has put out of order; "
     "to be sure of all changes, ask for a shorter range, or for none"
 )
 LOST_RECORDS = "some old access records are lost or unreadable, so this log may be incomplete"

@@ -356,9 +356,15 @@ def test_an_unknown_outcome_has_its_own_exit_code(
     work.git("push", direct.url(1, name), "HEAD:main")
     assert edit_here().code == Exit.OK
     direct.agree(name)
-    direct.pause(2)
-    direct.pause(3)
-    doubtful = edit_here()
+
+    def pause_peers(*_) -> None:
+        direct.pause(2)
+        direct.pause(3)
+
+    # The command reads what it replaces, so the peers must stop between that and its write.
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.command.access.settings.review", pause_peers)
+        doubtful = edit_here()
     line = told(doubtful, Exit.UNKNOWN)
     assert f"gitquorum tx show {doubtful.transaction} --repo {name} --base " in line
     assert doubtful.seconds < 6

@@ -38,7 +38,8 @@ or set the secret again"""
 CODES = """\
 no-quorum waited-too-long overloaded disk-full rights-unconfirmed transfer-failed no-voter \
 superseded repository-absent repository-exists
-gc-began relabeled ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
+gc-began relabeled search-outdated
+ref-absent ref-exists ref-moved head-moved objects-missing unrestored \
 partly-checked added emptied reset
 home-unreachable voters-unreachable secret-unreadable disk-failed permission-denied restoring \
 no-member key-unknown certificate-out-of-date rejoining wrong-version unreachable \

@@ -9,12 +9,16 @@ from node.access.tokens import sha256_of
 from node.service.access import expiries
 from node.service.access.expiries import IN_USE_DAYS, REFRESH_S
 from node.service.admin.access_edits import TokenRequest
-from tests.integration.telemetry.test_readings import figures
+from tests.support.in_process.last_uses import day, days_pass, recording, restart, use
 from tests.support.in_process.runtime import OPERATOR, A, B, simulated
+from tests.support.metrics import Figures
 from tests.support.values.access import NOW, access
-from tests.unit.service.test_last_uses import day, days_pass, recording, restart, use
 
 METRIC = "token_end_timestamp_seconds"
+
+
+def figures(cluster, node=A):
+    return Figures.of(cluster[node].runtime)
 
 
 async def create(cluster, name, days, *, rotate=False, minutes=None):

@@ -211,4 +211,4 @@ async def test_a_wrong_clock_hides_no_change_without_a_warning(
     assert [record for _, record in await entries(boss, days)] == ["u17", "u16", "u3"]
     assert note in await boss.reads(f"/-/admin/log?{days}")
     monkeypatch.setattr(access_log, "INDEX_PAGES_MAX", 0)
-    assert "too long to search" in await boss.reads(f"/-/admin/log?{days}")
+    assert "requests were searched" in await boss.reads(f"/-/admin/log?{days}")
