@@ -87,8 +87,8 @@ _FIXES = (
             protect_command,
             "_change",
             (
-                'return {"protect": {refs: rule}}',
-                'return {"protect": {refs: rule and {"strict": None, "bypass": None} | rule}}',
+                'else {"protect": {refs: rule}}',
+                'else {"protect": {refs: rule and {"strict": None, "bypass": None} | rule}}',
             ),
         ),
     ),
