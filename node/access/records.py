@@ -19,7 +19,7 @@ from node.access.links import in_force, is_further, issuer_of
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.access.unfinished import Run
+from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, RefName, RepoId
@@ -276,7 +276,7 @@ class RepositoryRecord(_Strict, frozen=True):
     """Whether archives contain large files instead of their pointers."""
     lost_files: Annotated[tuple[_LostFile, ...], msgspec.Meta(max_length=LOST_FILES_MAX)] = ()
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
-    unfinished: Run | None = None
+    unfinished: UnfinishedRun | None = None
     """The restore or import that has not finished. It grants and forbids nothing."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
 

@@ -6,13 +6,14 @@
     prune_backups     returns ``Pruned``
 
 They block, print nothing, and raise ``CommandError`` and ``NodeSilent``. Progress goes to the
-caller's ``Reporter``. Setup, mirrors and recoveries also use ``Folder``, ``Source`` and ``Run``.
+caller's ``Reporter``. Setup, mirrors and recoveries also use ``BackupSet``, ``Source`` and
+``BackupRun``.
 """
 
-from node.backup.backup import Run, check_destination, make_backup
+from node.backup.backup import BackupRun, check_destination, make_backup
+from node.backup.backup_set import OWN_NAMES, BackupSet, Damaged, Summary, file_of
 from node.backup.choice import number_at
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
-from node.backup.folder import OWN_NAMES, Damaged, Folder, Summary, file_of
 from node.backup.keys import saved_keys
 from node.backup.objects import objects_of
 from node.backup.opening import is_encrypted, reading, writing
@@ -30,16 +31,16 @@ __all__ = [
     "DEFAULT_REGION",
     "OWN_NAMES",
     "BackupOutcome",
+    "BackupRun",
+    "BackupSet",
     "CredentialSource",
     "Damage",
     "Damaged",
     "Destination",
-    "Folder",
     "Keep",
     "ListedBackup",
     "Pruned",
     "Report",
-    "Run",
     "Source",
     "Summary",
     "Verified",

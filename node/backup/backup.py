@@ -30,18 +30,18 @@ from itertools import chain, filterfalse
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.backup.concurrency import Overtaken
-from node.backup.destination import Destination
-from node.backup.folder import (
+from node.backup.backup_set import (
     Backup,
+    BackupSet,
     Creation,
     Damaged,
-    Folder,
     Outline,
     Saved,
     file_of,
     large_files_of,
 )
+from node.backup.concurrency import Overtaken
+from node.backup.destination import Destination
 from node.backup.identity import is_from
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
@@ -139,8 +139,8 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
 
 
 def _add(
-    source: Source, folder: Folder, reporter: Reporter, keys: Welcome | None
-) -> tuple[int, Backup, "Run"]:
+    source: Source, folder: BackupSet, reporter: Reporter, keys: Welcome | None
+) -> tuple[int, Backup, "BackupRun"]:
     """Returns the new backup with its number. A further attempt reuses what has been copied."""
     copied = Copied()
     for attempt in range(ATTEMPTS_MAX):
@@ -149,9 +149,9 @@ def _add(
         if not attempt:
             folder.check_writable(source.level())
         keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, latest)
-        run = Run(source, folder, latest.repositories if latest else {}, reporter, copied)
+        run = BackupRun(source, folder, latest.repositories if latest else {}, reporter, copied)
         try:
-            made = run.everything()
+            made = run.save_cluster()
             made = replace(
                 made,
                 cluster_id=source.cluster_id,
@@ -172,7 +172,7 @@ def _add(
     )
 
 
-def _inherited_keys(folder: Folder, latest: Backup | None) -> str:
+def _inherited_keys(folder: BackupSet, latest: Backup | None) -> str:
     """A backup without ``--with-keys`` keeps the keys that were saved before, as ``keys.json``
     does."""
     digest = latest.keys_file if latest else ""
@@ -187,7 +187,7 @@ def _lacking(
             yield LackingFile(made.key_of(repository), sha256, path, reason)
 
 
-def _latest(source: Source, folder: Folder, reporter: Reporter) -> Backup | None:
+def _latest(source: Source, folder: BackupSet, reporter: Reporter) -> Backup | None:
     """Returns the newest readable backup, if it is from this cluster. Otherwise raises
     ``CommandError``, unless this cluster has taken over from that one."""
     for number in reversed(folder.numbers()):
@@ -221,14 +221,14 @@ def _was_erased(present: Register, *, since: Saved | None) -> bool:
     return present.deleted_at_version > (since.position.version if since else 0)
 
 
-class Run:
+class BackupRun:
     """One backup in progress. Only one snapshot is in memory at a time.
     The per-repository entries are stored on disk."""
 
     def __init__(
         self,
         source: Source,
-        folder: Folder,
+        folder: BackupSet,
         before: Mapping[RepoId, Saved],
         reporter: Reporter,
         copied: Copied | None = None,
@@ -255,7 +255,7 @@ class Run:
         self._lists = Lists()
         self._lists_version = 0
 
-    def everything(self) -> Backup:
+    def save_cluster(self) -> Backup:
         at = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
         names = disk_set(self._source.repositories())
         for lost in (key for key in self._saved if key not in names):

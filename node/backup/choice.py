@@ -2,13 +2,13 @@
 
 from datetime import datetime
 
-from node.backup.folder import Damaged, Folder
+from node.backup.backup_set import BackupSet, Damaged
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.times import GivenTime, in_utc
 
 
-def number_at(folder: Folder, time: GivenTime, reporter: Reporter) -> int:
+def number_at(folder: BackupSet, time: GivenTime, reporter: Reporter) -> int:
     """Returns the number of the last backup that is not after ``time``, and says which that is.
     Raises ``CommandError``."""
     reporter.progress(time.reading)

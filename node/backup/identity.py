@@ -16,7 +16,7 @@ from functools import cached_property
 from typing import Literal
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Creation, Damaged, Folder
+from node.backup.backup_set import Backup, BackupSet, Creation, Damaged
 from node.backup.objects import linked
 from node.backup.outposts import merged
 from node.backup.proof import base_of, value_of
@@ -46,7 +46,7 @@ class Origin:
     name: RepoId
 
 
-def is_from(folder: Folder, backup: Backup, source: Source) -> bool:
+def is_from(folder: BackupSet, backup: Backup, source: Source) -> bool:
     """Whether the backup is from this cluster, which may have been rolled back since.
     Without an ID, shared history decides."""
     if not _shares_keys(backup, source):
@@ -91,7 +91,7 @@ def _shares_keys(backup: Backup, source: Source) -> bool:
 class Identity:
     """Methods raise ``CommandError``, ``NodeSilent`` and ``Damaged``."""
 
-    def __init__(self, source: Source, folder: Folder) -> None:
+    def __init__(self, source: Source, folder: BackupSet) -> None:
         self._source = source
         self._folder = folder
 

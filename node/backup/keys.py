@@ -10,8 +10,8 @@ from pathlib import Path
 
 import msgspec
 
+from node.backup.backup_set import KEYS, Backup, BackupSet, Damaged, backup_file, file_of
 from node.backup.destination import Destination
-from node.backup.folder import KEYS, Backup, Damaged, Folder, backup_file, file_of
 from node.backup.opening import reading
 from node.backup.records import Missing
 from node.client.errors import CommandError
@@ -24,7 +24,7 @@ class _Checksum(msgspec.Struct):
     """Releases before 0.7.0 neither write nor read this field."""
 
 
-def save_keys(folder: Folder, keys: Welcome) -> str:
+def save_keys(folder: BackupSet, keys: Welcome) -> str:
     """Returns the value for ``Backup.keys_file``."""
     if not folder.plain_path:
         return folder.put([msgspec.json.encode(keys)], "keys")
@@ -51,7 +51,7 @@ def saved_keys(where: Path | Destination, number: int | None = None) -> Welcome 
             raise CommandError(f"the keys in {folder} are unusable: {error}; {advice}") from error
 
 
-def keys_of(folder: Folder, backup: Backup | None) -> Welcome | None:
+def keys_of(folder: BackupSet, backup: Backup | None) -> Welcome | None:
     """Raises ``Damaged``."""
     if backup and backup.keys_file:
         file = file_of(backup.keys_file, "keys")
@@ -62,7 +62,7 @@ def keys_of(folder: Folder, backup: Backup | None) -> Welcome | None:
         return None
 
 
-def has_keys(folder: Folder, backup: Backup) -> bool:
+def has_keys(folder: BackupSet, backup: Backup) -> bool:
     return bool(backup.keys_file or (folder.plain_path and (folder.plain_path / KEYS).exists()))
 
 

@@ -16,7 +16,7 @@ from itertools import chain
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.answers.records import ShownRecord
-from node.backup.folder import Backup, Damaged, Folder, OnlyCopy, Reason
+from node.backup.backup_set import Backup, BackupSet, Damaged, OnlyCopy, Reason
 from node.backup.identity import CONTINUING, Identity, Relation
 from node.backup.proof import value_of
 from node.backup.protection import unfinished_restore
@@ -39,7 +39,7 @@ class Losses:
     def __init__(
         self,
         source: Source,
-        folder: Folder,
+        folder: BackupSet,
         made: Backup,
         not_uploaded: Mapping[RepoId, Collection[Digest]],
     ) -> None:

@@ -18,7 +18,7 @@ from pathlib import PurePosixPath
 
 import msgspec
 
-from node.backup.folder import Damaged, Folder
+from node.backup.backup_set import BackupSet, Damaged
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Position
 
@@ -29,7 +29,7 @@ class Notes:
     """A ``request`` identifies a restore apart from the backup's number: the cluster, the
     repositories and the new name."""
 
-    def __init__(self, folder: Folder) -> None:
+    def __init__(self, folder: BackupSet) -> None:
         self._folder = folder
         self._records = folder.records
 

@@ -7,8 +7,8 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
+from node.backup.backup_set import BackupSet, Damaged, Saved, file_of, files_of
 from node.backup.files import CACHE_BYTES_MAX
-from node.backup.folder import Damaged, Folder, Saved, file_of, files_of
 from node.backup.proof import pages_in
 from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists
 from node.client.disk_lists import lists_of
@@ -48,7 +48,7 @@ class Objects(LocalRepository):
 
 
 @contextmanager
-def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
+def objects_of(folder: BackupSet, register: Register) -> Iterator[Objects]:
     """Checks every pack first. Raises ``Damaged``."""
     packs = [each.pack for each in register.packs.values()]
     with linked(folder, packs, register.object_format, checked=True) as objects:
@@ -57,7 +57,11 @@ def objects_of(folder: Folder, register: Register) -> Iterator[Objects]:
 
 @contextmanager
 def linked(
-    folder: Folder, packs: Iterable[PackRef], object_format: ObjectFormat, *, checked: bool = False
+    folder: BackupSet,
+    packs: Iterable[PackRef],
+    object_format: ObjectFormat,
+    *,
+    checked: bool = False,
 ) -> Iterator[Objects]:
     """Creates a temporary repository that links to the packs. With ``checked``, an unsound pack
     raises ``Damaged``. Otherwise it raises ``CommandError``, here or when git reads it."""
@@ -79,7 +83,7 @@ def linked(
         yield objects
 
 
-def lists_in(folder: Folder, saved: Saved, access: Register) -> Lists:
+def lists_in(folder: BackupSet, saved: Saved, access: Register) -> Lists:
     """Reads the repository lists from a saved snapshot of ``gitquorum/access``.
     Raises ``Damaged`` and ``CommandError``."""
     if ENABLED_TAG not in access.refs:
@@ -99,7 +103,7 @@ class PointerSearch:
     """Runs ``unlisted_pointers`` on a few packs at a time. A pack that is added right after it was
     stored need not be downloaded again."""
 
-    def __init__(self, folder: Folder, register: Register) -> None:
+    def __init__(self, folder: BackupSet, register: Register) -> None:
         self._folder = folder
         self._register = register
         self._added: set[str] = set()
@@ -132,7 +136,7 @@ class PointerSearch:
 
 
 def unlisted_pointers(
-    folder: Folder, register: Register, packs: Collection[PackRef]
+    folder: BackupSet, register: Register, packs: Collection[PackRef]
 ) -> dict[str, Digest]:
     """Maps LFS pointers in the packs to their large files, unless the register lists the file.
     Includes unreachable pointers. A repository has such pointers after ``git push --mirror``
@@ -160,7 +164,7 @@ def unlisted_pointers(
 
 
 def reached_files(
-    folder: Folder, register: Register, pointers: dict[str, Digest]
+    folder: BackupSet, register: Register, pointers: dict[str, Digest]
 ) -> dict[Digest, str]:
     """Returns one path for each large file that is reachable from a ref.
     Raises ``CommandError``."""

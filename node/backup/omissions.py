@@ -6,7 +6,7 @@ from typing import Any
 
 from node.access.hooks import PREFIX, patterns_of
 from node.answers.records import ShownRecord, ShownRule
-from node.backup.folder import Backup
+from node.backup.backup_set import Backup
 from node.backup.hooks import has_ended
 from node.catalog.recovery_edits import may_succeed
 from node.catalog.repositories import Lists

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager, suppress
 from pathlib import Path
 
+from node.backup.backup_set import SECRET_CHECK, BackupSet, backup_file, marker_of
 from node.backup.destination import Destination
-from node.backup.folder import SECRET_CHECK, Folder, backup_file, marker_of
 from node.backup.records import Damaged, Missing
 from node.backup.stores.directory import DirectoryStore, check_suitable
 from node.backup.stores.store import ENCRYPTED_MARKER
@@ -20,7 +20,7 @@ def is_encrypted(directory: Path) -> bool:
 
 
 @contextmanager
-def writing(where: Path | Destination) -> Iterator[Folder]:
+def writing(where: Path | Destination) -> Iterator[BackupSet]:
     """Initializes the folder if it is new or empty, and locks a directory exclusively.
     Raises ``CommandError``."""
     destination = Destination.of(where)
@@ -48,7 +48,7 @@ def writing(where: Path | Destination) -> Iterator[Folder]:
             ) from error
 
 
-def _making_room(folder: Folder) -> str:
+def _making_room(folder: BackupSet) -> str:
     keep = len(folder.numbers()) // 2
     if not keep:
         return "make room, and run it again"
@@ -59,7 +59,7 @@ def _making_room(folder: Folder) -> str:
 
 
 @contextmanager
-def reading(where: Path | Destination, *, alone: bool = False) -> Iterator[Folder]:
+def reading(where: Path | Destination, *, alone: bool = False) -> Iterator[BackupSet]:
     """Opens the folder without writing to it, so the disk may be full or read-only. In a directory,
     ``alone`` excludes all other commands. Raises ``CommandError``."""
     with _connected(Destination.of(where)) as folder:
@@ -76,10 +76,10 @@ def reading(where: Path | Destination, *, alone: bool = False) -> Iterator[Folde
 
 
 @contextmanager
-def _connected(destination: Destination) -> Iterator[Folder]:
+def _connected(destination: Destination) -> Iterator[BackupSet]:
     """A bucket's error becomes a ``CommandError`` only here, so that no caller blames it on one
     repository or one file."""
-    with closing(Folder(destination)) as folder:
+    with closing(BackupSet(destination)) as folder:
         try:
             yield folder
         except BucketUnavailable as error:
@@ -93,7 +93,7 @@ def _connected(destination: Destination) -> Iterator[Folder]:
             raise CommandError(f"{folder}: {error}") from error
 
 
-def _is_marked(folder: Folder) -> bool:
+def _is_marked(folder: BackupSet) -> bool:
     """Raises ``CommandError`` if the folder is encrypted and no secret was given, or the reverse.
     The marker never decides, because anyone who can write could then pass off a plain backup."""
     markers = folder.store.markers()
@@ -109,7 +109,7 @@ def _is_marked(folder: Folder) -> bool:
     raise CommandError(problem, Exit.USAGE)
 
 
-def _check_secret(folder: Folder, *, create: bool) -> None:
+def _check_secret(folder: BackupSet, *, create: bool) -> None:
     """A manifest proves the secret too, so the loss of one small record locks nobody out."""
     if not folder.destination.secret:
         return

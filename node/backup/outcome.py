@@ -3,8 +3,8 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from node.backup.backup_set import Backup
 from node.backup.destination import Destination
-from node.backup.folder import Backup
 from node.backup.losses import LOST
 from node.backup.prune import Pruned
 from node.backup.retention import Protected

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Damaged, Folder, Outline, Saved, file_of
+from node.backup.backup_set import Backup, BackupSet, Damaged, Outline, Saved, file_of
 from node.catalog.repositories import ENTRY_PREFIX
 from node.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage
@@ -73,24 +73,24 @@ def pages_in(lines: Iterable[bytes]) -> Iterator[SnapshotPage]:
         raise HistoryRefused(f"the data is not a snapshot: {error}") from error
 
 
-def value_of(folder: Folder, backup: Backup, repository: RepoId) -> Register:
+def value_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Register:
     """Returns a repository of a backup. Raises ``Damaged``."""
     return saved_value(folder, repository, backup.repositories[repository], backup.signers)
 
 
-def outline_of(folder: Folder, backup: Backup, repository: RepoId) -> Outline:
+def outline_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Outline:
     """Reads the snapshot only if the backup has no outline of it. Raises ``Damaged``."""
     outline = backup.repositories[repository].outline
     return outline or Outline.of(value_of(folder, backup, repository))
 
 
-def base_of(folder: Folder, saved: Saved) -> Position | None:
+def base_of(folder: BackupSet, saved: Saved) -> Position | None:
     """Returns the position before the last change of a snapshot that has been verified."""
     outline = next(pages_in(folder.lines(file_of(saved.snapshot, "snapshot")))).outline
     return outline.entry.change.base if outline else None
 
 
-def saved_value(folder: Folder, repository: RepoId, saved: Saved, signers: Signers) -> Register:
+def saved_value(folder: BackupSet, repository: RepoId, saved: Saved, signers: Signers) -> Register:
     """Raises ``Damaged``."""
     file = file_of(saved.snapshot, "snapshot")
     name = folder.stored.stored_name(file)

@@ -9,9 +9,9 @@ run from the same source recognizes the interim record by its ``unfinished`` fie
 from collections.abc import Collection, Mapping
 
 from node.access.records import ROLES
-from node.access.unfinished import UnfinishedRun
+from node.access.unfinished import RemainingWork
 from node.answers.records import ShownRecord, ShownRule, ShownRun
-from node.backup.folder import Folder
+from node.backup.backup_set import BackupSet
 from node.backup.remainder import Remainder
 from node.backup.source import Source
 from node.client.patches import as_stored, difference, rules_naming
@@ -24,14 +24,14 @@ Without ``Feature.UNFINISHED_RUNS``, it is also the marker."""
 
 
 def unfinished_restore(
-    digest: str, rest: Remainder, folder: Folder, record: ShownRecord
-) -> UnfinishedRun | None:
+    digest: str, rest: Remainder, folder: BackupSet, record: ShownRecord
+) -> RemainingWork | None:
     """Returns the state of a repository's restore from the position ``digest``, unless it has
     ended."""
     if rest.can_be_written(folder):
-        return UnfinishedRun("restore", digest, "content")
+        return RemainingWork("restore", digest, "content")
     if _is_interim(record, digest):
-        return UnfinishedRun("restore", digest, "settings")
+        return RemainingWork("restore", digest, "settings")
     return None
 
 

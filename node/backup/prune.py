@@ -11,18 +11,18 @@ from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
 
-from node.backup.concurrency import TOMBSTONE
-from node.backup.destination import Destination
-from node.backup.files import first_generation
-from node.backup.folder import (
+from node.backup.backup_set import (
     Backup,
+    BackupSet,
     Damaged,
-    Folder,
     NewerFormat,
     backup_file,
     file_of,
     given_up_file,
 )
+from node.backup.concurrency import TOMBSTONE
+from node.backup.destination import Destination
+from node.backup.files import first_generation
 from node.backup.notes import Notes
 from node.backup.opening import reading
 from node.backup.proof import outline_of
@@ -66,7 +66,7 @@ def prune_backups(
 
 
 def remove_old(
-    folder: Folder, keep: Keep, give_up: Collection[int] = (), *, dry_run: bool = False
+    folder: BackupSet, keep: Keep, give_up: Collection[int] = (), *, dry_run: bool = False
 ) -> Pruned:
     """Removes nothing if the files of the remaining backups cannot be determined.
     Raises ``CommandError``, ``OSError`` and ``BucketFailed``."""
@@ -93,7 +93,7 @@ def remove_old(
 class _Pruning:
     """Works from one listing of the backups. It never removes a backup that is newer than that."""
 
-    def __init__(self, folder: Folder, give_up: Collection[int]) -> None:
+    def __init__(self, folder: BackupSet, give_up: Collection[int]) -> None:
         self._folder = folder
         self._give_up = give_up
         self._slots = folder.slots()
@@ -257,7 +257,7 @@ class _Pruning:
 
 
 def notices(
-    folder: Folder, reasons: Collection[Protected], last_copies: Sequence[str]
+    folder: BackupSet, reasons: Collection[Protected], last_copies: Sequence[str]
 ) -> Iterator[str]:
     """Yields the lines that say which backups are protected and how to end that, and which
     repositories no backup has now."""
@@ -287,7 +287,7 @@ def notices(
         )
 
 
-def _last_copies(folder: Folder, removed: Collection[int]) -> list[str]:
+def _last_copies(folder: BackupSet, removed: Collection[int]) -> list[str]:
     """Returns the names of the repositories that no remaining backup has, by ID or by name."""
     staying: DiskMap[str, bool] = disk_set()
     leaving: DiskMap[str, str] = DiskMap(str)

@@ -22,7 +22,7 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.answers.outcomes import Created
-from node.backup.folder import Backup, Damaged, Folder, file_of
+from node.backup.backup_set import Backup, BackupSet, Damaged, file_of
 from node.backup.identity import CONTINUING, Identity, Origin, Relation
 from node.backup.objects import lists_in, objects_of
 from node.backup.omissions import relations
@@ -92,7 +92,7 @@ class Rebuild:
     def __init__(
         self,
         source: Source,
-        folder: Folder,
+        folder: BackupSet,
         backup: Backup,
         order: Order,
         identity: Identity,

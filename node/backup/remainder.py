@@ -4,7 +4,7 @@ left undone."""
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from node.backup.folder import Backup, Folder
+from node.backup.backup_set import Backup, BackupSet
 from node.backup.outposts import merged
 from node.backup.proof import value_of
 from node.backup.source import Source
@@ -23,13 +23,13 @@ class Remainder:
     files: list[LargeFile]
     temporary: list[str]
 
-    def can_be_written(self, folder: Folder) -> bool:
+    def can_be_written(self, folder: BackupSet) -> bool:
         """Whether another attempt would write anything.
         It would skip the large files that the folder lacks."""
         return bool(self.refs or self.temporary or any(map(folder.has, self.files)))
 
 
-def wanted_of(folder: Folder, backup: Backup, repository: RepoId) -> Register:
+def wanted_of(folder: BackupSet, backup: Backup, repository: RepoId) -> Register:
     """Returns the value that a restore gives the repository. Raises ``Damaged``."""
     outposts = {
         region: value_of(folder, backup, key)

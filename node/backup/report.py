@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from node.answers.recovery import RestorationState
-from node.backup.folder import Folder
+from node.backup.backup_set import BackupSet
 from node.backup.identity import Relation
 from node.backup.owners import Owners
 from node.client.errors import CommandError
@@ -38,7 +38,7 @@ class Order:
             lacking_files=frozenset(lacking),
         )
 
-    def command(self, folder: Folder) -> str:
+    def command(self, folder: BackupSet) -> str:
         words = [
             "--number",
             str(self.number),

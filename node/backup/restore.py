@@ -15,9 +15,9 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.removals import Review
+from node.backup.backup_set import Backup, BackupSet, Damaged, OnlyCopy
 from node.backup.choice import number_at
 from node.backup.destination import Destination
-from node.backup.folder import Backup, Damaged, Folder, OnlyCopy
 from node.backup.identity import CONTINUING, Identity, is_from
 from node.backup.notes import Notes
 from node.backup.opening import reading
@@ -79,23 +79,23 @@ def restoring(
                 f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
-        run = Run(source, folder, Report(order.number), reporter, any_backup=number is None)
+        run = RestoreRun(source, folder, Report(order.number), reporter, any_backup=number is None)
         with run.unreported:
             if accounts:
                 run.write_back(order, review)
             else:
-                run.everything(order)
+                run.restore_cluster(order)
             yield run.report
 
 
-class Run:
+class RestoreRun:
     """One restore in progress.
     With ``any_backup``, it may also restore from earlier backups than the ordered one."""
 
     def __init__(
         self,
         source: Source,
-        folder: Folder,
+        folder: BackupSet,
         report: Report,
         reporter: Reporter,
         *,
@@ -113,7 +113,7 @@ class Run:
         self._notes = Notes(folder)
         self._announced: set[int] = set()
 
-    def everything(self, order: Order) -> None:
+    def restore_cluster(self, order: Order) -> None:
         request = self._source.cluster_id, order.new_name, *order.only
         resumed = self._resume(order, request) if self._any_backup else []
         if resumed and order.new_name:

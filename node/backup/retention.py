@@ -15,10 +15,10 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Literal
 
-from node.backup.folder import (
+from node.backup.backup_set import (
     Backup,
+    BackupSet,
     Damaged,
-    Folder,
     NewerFormat,
     OnlyCopy,
     Reason,
@@ -67,7 +67,7 @@ class Keep:
         }
         return " ".join(f"{option} {count}" for option, count in counts.items() if count)
 
-    def among(self, folder: Folder, numbers: Sequence[int], next_at: str = "") -> set[int]:
+    def among(self, folder: BackupSet, numbers: Sequence[int], next_at: str = "") -> set[int]:
         kept = set(numbers[-max(1, self.last) :])
         if self.hourly or self.daily or self.monthly:
             dated = [each for each in folder.summaries() if each.number in numbers]
@@ -76,7 +76,7 @@ class Keep:
                 kept.update(self._by_period(_as_received(folder, dated), next_at))
         return kept
 
-    def displaced(self, folder: Folder, at: datetime) -> list[int]:
+    def displaced(self, folder: BackupSet, at: datetime) -> list[int]:
         """Returns the backups that go once a complete one is added at this time, in UTC.
         Raises ``Damaged``."""
         numbers = folder.numbers()
@@ -97,7 +97,7 @@ class Keep:
                 yield from _one_per_period(others, period, count - 1)
 
 
-def _as_received(folder: Folder, backups: Sequence[Summary]) -> list[Summary]:
+def _as_received(folder: BackupSet, backups: Sequence[Summary]) -> list[Summary]:
     """Dates the backups by the bucket's clock."""
     times = folder.slots()
     return [
@@ -139,7 +139,7 @@ class Protected:
         )
 
 
-def protected(folder: Folder, numbers: Sequence[int], kept: Collection[int]) -> list[Protected]:
+def protected(folder: BackupSet, numbers: Sequence[int], kept: Collection[int]) -> list[Protected]:
     """Returns the reasons to keep more of these backups than ``kept``. Raises ``Damaged``."""
     old = [number for number in numbers if number not in kept]
     if not old:
@@ -155,7 +155,7 @@ def protected(folder: Folder, numbers: Sequence[int], kept: Collection[int]) -> 
     )
 
 
-def complete_copy(folder: Folder, backup: Backup, name: RepoId) -> bool:
+def complete_copy(folder: BackupSet, backup: Backup, name: RepoId) -> bool:
     """Whether the backup has a repository of this name that can be restored."""
     return any(
         backup.key_of(key) == name and _is_complete(folder, backup, key)
@@ -163,7 +163,7 @@ def complete_copy(folder: Folder, backup: Backup, name: RepoId) -> bool:
     )
 
 
-def _only_copies(folder: Folder) -> Iterator[Protected]:
+def _only_copies(folder: BackupSet) -> Iterator[Protected]:
     """Follows the newest list of only copies. An older program may have added backups without a
     list since, so the backup that has the list must stay too."""
     for number, backup in folder.newest_first():
@@ -173,7 +173,7 @@ def _only_copies(folder: Folder) -> Iterator[Protected]:
             return
 
 
-def _is_newer(folder: Folder, number: int) -> bool:
+def _is_newer(folder: BackupSet, number: int) -> bool:
     try:
         folder.manifest(backup_file(number))
     except Damaged as error:
@@ -181,7 +181,9 @@ def _is_newer(folder: Folder, number: int) -> bool:
     return False
 
 
-def _last_complete(folder: Folder, newest: Backup, earlier: Sequence[int]) -> Iterator[Protected]:
+def _last_complete(
+    folder: BackupSet, newest: Backup, earlier: Sequence[int]
+) -> Iterator[Protected]:
     """Finds the last complete copy of each repository that the newest backup has only in part. A
     restore or a recovery may have changed its ID, and a rename its name, so either identifies
     it."""
@@ -199,7 +201,7 @@ def _last_complete(folder: Folder, newest: Backup, earlier: Sequence[int]) -> It
                     yield Protected(number, wanted.pop(sought), "incomplete")
 
 
-def _is_complete(folder: Folder, backup: Backup, key: RepoId) -> bool:
+def _is_complete(folder: BackupSet, backup: Backup, key: RepoId) -> bool:
     """Whether a restore would return the repository with its rights. Large files do not count,
     because all backups share them: a file that one backup lists and lacks is in no other."""
     with suppress(Damaged):

@@ -30,7 +30,7 @@ from node.access.ssh_keys import fingerprint_of_line
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord
 from node.backup import hooks
-from node.backup.folder import Backup, Folder
+from node.backup.backup_set import Backup, BackupSet
 from node.backup.identity import Identity, Relation, is_from
 from node.backup.keys import has_keys
 from node.backup.notes import Notes
@@ -57,7 +57,7 @@ class Rights:
     def __init__(
         self,
         source: Source,
-        folder: Folder,
+        folder: BackupSet,
         backup: Backup,
         identity: Identity,
         *,
@@ -474,7 +474,7 @@ class Rights:
         }
 
 
-def saved_records(folder: Folder, backup: Backup) -> dict[str, ShownRecord]:
+def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
     if ACCESS_REPOSITORY.key not in backup.repositories:
         return {}
     register = value_of(folder, backup, ACCESS_REPOSITORY.key)

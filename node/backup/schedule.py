@@ -2,7 +2,7 @@
 A folder's schedule is left out, because it belongs to a machine."""
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Folder
+from node.backup.backup_set import Backup, BackupSet
 from node.backup.objects import objects_of
 from node.backup.proof import value_of
 from node.catalog.backup_schedules import BUCKET_KEY, decode
@@ -11,7 +11,7 @@ from node.client.errors import CommandError
 from node.client.schedules import set_schedule
 
 
-def restore_schedule(url: str, folder: Folder, backup: Backup) -> list[str]:
+def restore_schedule(url: str, folder: BackupSet, backup: Backup) -> list[str]:
     """The cluster must await a takeover, so that the schedule does not run yet.
     Returns what was left out."""
     if ACCESS_REPOSITORY.key not in backup.repositories:

@@ -11,7 +11,7 @@ from typing import TypeVar
 import msgspec
 
 from node.answers.nodes import Health
-from node.backup.folder import Creation, Folder
+from node.backup.backup_set import BackupSet, Creation
 from node.backup.proof import value_in
 from node.client.copies import all_copies, copies
 from node.client.disk_map import DiskMap, temporary_writes
@@ -234,7 +234,7 @@ class Source:
             change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent
         )
 
-    def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
+    def copy(self, repository: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         """Copies a pack and its index.
         Returns False if the node has replaced the pack, or if the node's copy is damaged."""
 
@@ -251,7 +251,7 @@ class Source:
 
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
-    def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
+    def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
         """Copies a large file. Returns whether it arrived intact."""
 
         def store(answer: Response) -> bool:

@@ -11,9 +11,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY
+from node.backup.backup_set import KEYS, Backup, BackupSet, Damaged, Outline, Summary
 from node.backup.destination import Destination
 from node.backup.files import first_generation
-from node.backup.folder import KEYS, Backup, Damaged, Folder, Outline, Summary
 from node.backup.keys import keys_of
 from node.backup.objects import lists_in
 from node.backup.opening import reading
@@ -102,7 +102,7 @@ def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
 class _Verification:
     """Reads each file only once, even if several backups refer to it."""
 
-    def __init__(self, folder: Folder, progress: Progress) -> None:
+    def __init__(self, folder: BackupSet, progress: Progress) -> None:
         self.damages: dict[str, Damage] = {}
         self.files = 0
         self._good: DiskMap[str, bool] = disk_set()

@@ -71,7 +71,7 @@ class Plan(_Record, frozen=True):
         return (self.at_minute - (offset_minutes(self.zone, now_ms) or 0)) % (24 * 60)
 
 
-class Run(_Record, frozen=True):
+class ScheduledRun(_Record, frozen=True):
     """A claim on a task, and later its result."""
 
     task: Task
@@ -92,8 +92,8 @@ class Run(_Record, frozen=True):
 class Results(_Record, frozen=True):
     """The latest results of one task. Earlier ones are in the record's history."""
 
-    completed: Run | None = None
-    failed: Run | None = None
+    completed: ScheduledRun | None = None
+    failed: ScheduledRun | None = None
     """The latest failure since ``completed``."""
     failures: int = 0
     """How many runs have failed since ``completed``."""
@@ -111,7 +111,7 @@ class Schedule(_Record, frozen=True):
     """Whether a systemd timer makes the backups. Its node then only reports them."""
     restored: bool = False
     """Whether the schedule comes from a backup of another cluster, and so waits for a takeover."""
-    running: Run | None = None
+    running: ScheduledRun | None = None
     backup: Results = Results()
     verification: Results = Results()
 
@@ -199,7 +199,7 @@ def _may_repeat(schedule: Schedule, task: Task, now_ms: int) -> bool:
     return age_ms(failed.ended_ms, now_ms) >= pause_ms
 
 
-def _began_before_its_time(schedule: Schedule, run: Run, now_ms: int) -> bool:
+def _began_before_its_time(schedule: Schedule, run: ScheduledRun, now_ms: int) -> bool:
     """Whether a regular time for a backup has come since the run began."""
     at_ms = schedule.plan.utc_minute(now_ms) * MINUTE_MS
     since_ms = (now_ms - at_ms) % schedule.interval_ms("backup")
@@ -240,7 +240,7 @@ def planned(
     )
 
 
-def ended(schedule: Schedule, claim: Run, result: Run) -> Schedule:
+def ended(schedule: Schedule, claim: ScheduledRun, result: ScheduledRun) -> Schedule:
     """Records the result of a run, unless its claim was withdrawn."""
     if schedule.running != claim:
         return schedule

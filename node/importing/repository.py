@@ -27,7 +27,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
-from node.access.unfinished import UnfinishedRun
+from node.access.unfinished import RemainingWork
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
 from node.client import trust
@@ -150,7 +150,7 @@ class _Import:
         self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
-        self._earlier: UnfinishedRun | None = None
+        self._earlier: RemainingWork | None = None
         """What an earlier run has left unfinished."""
         self._record = RunRecord(url, self._repository, source_digest(source.url))
 

@@ -13,7 +13,7 @@ source as its origin (``import_source.py``), or share history with the source.
 
 from collections.abc import Iterable, Mapping
 
-from node.access.unfinished import Kind, Run, UnfinishedRun
+from node.access.unfinished import Kind, RemainingWork, UnfinishedRun
 from node.answers.history import Entry, HistoryAnswer, Submission
 from node.client.errors import CommandError
 from node.client.repositories import path_of
@@ -28,18 +28,18 @@ HISTORY_PAGE = 256
 
 
 def unfinished_run(
-    url: str, repository: RepositoryName, refs: Mapping[str, str], stored: Run | None
-) -> UnfinishedRun | None:
+    url: str, repository: RepositoryName, refs: Mapping[str, str], stored: UnfinishedRun | None
+) -> RemainingWork | None:
     """Returns the restore or import that has not finished the repository with these refs.
     ``stored`` is the run that the repository's settings name."""
     if is_half("restore", refs):
         source = stored.source if stored and stored.kind == "restore" else ""
-        return UnfinishedRun("restore", source, "content")
+        return RemainingWork("restore", source, "content")
     if stored:
         has_content = bool(refs) and not is_half("import", refs)
-        return UnfinishedRun(stored.kind, stored.source, "settings" if has_content else "content")
+        return RemainingWork(stored.kind, stored.source, "settings" if has_content else "content")
     if is_half("import", refs):
-        return UnfinishedRun("import", _source_of(url, repository) or "", "content")
+        return RemainingWork("import", _source_of(url, repository) or "", "content")
     return None
 
 
@@ -97,7 +97,7 @@ def check_related(
 
 
 def check_same_import(
-    earlier: UnfinishedRun,
+    earlier: RemainingWork,
     repository: RepositoryName,
     source: str,
     local: LocalRepository,

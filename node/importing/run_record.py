@@ -1,10 +1,11 @@
-"""Reads and writes the ``Run`` in an imported repository's settings (``access/unfinished.py``).
+"""Reads and writes the ``UnfinishedRun`` in an imported repository's settings
+(``access/unfinished.py``).
 
 Only a repository's admins can see and change its settings. An import needs no such right, so it
 goes on without the record, and a rerun then relies on the refs and the history (``resumption.py``).
 """
 
-from node.access.unfinished import Run
+from node.access.unfinished import UnfinishedRun
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRun
 from node.client.errors import CommandError, Exit
@@ -21,19 +22,19 @@ class RunRecord:
         """``source`` is the digest of the address that this run imports."""
         self.level = 0
         """The cluster's level. Nothing is read or written until it is known."""
-        self.stored: Run | None = None
+        self.stored: UnfinishedRun | None = None
         """The run that the repository's settings name, as far as this run has seen."""
         self.is_written = False
         """Whether this run has stored its own record."""
         self._url = url
         self._repository = repository
-        self._own = Run("import", source)
+        self._own = UnfinishedRun("import", source)
 
-    def read(self) -> Run | None:
+    def read(self) -> UnfinishedRun | None:
         if self._is_available():
             key = self._repository.key
             shown = records(self._url, key, entries=False).get(key, {}).get("unfinished")
-            self.stored = Run(shown["kind"], shown["source"]) if shown else None
+            self.stored = UnfinishedRun(shown["kind"], shown["source"]) if shown else None
         return self.stored
 
     def write(self) -> None:
@@ -50,7 +51,7 @@ class RunRecord:
             return False
         return get(self._url, "/whoami").body_as(WhoAmI).get("access") == "tokens"
 
-    def _store(self, run: Run | None) -> bool:
+    def _store(self, run: UnfinishedRun | None) -> bool:
         """Returns false if the node refuses the change."""
         shown = ShownRun(kind=run.kind, source=run.source) if run else None
         try:

@@ -19,7 +19,7 @@ class BackupJob(msgspec.Struct, frozen=True):
 
 
 class BackupResult(msgspec.Struct, frozen=True):
-    """The fields have the same meaning as those of a ``Run``."""
+    """The fields have the same meaning as those of a ``ScheduledRun``."""
 
     number: int = 0
     error: str = ""

@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from node.backup.folder import Folder
+from node.backup.backup_set import BackupSet
 from node.common.platform.operator_files import read_schedule
 from tests.compatibility import interface, machines
 from tests.compatibility.fixtures import RELEASES, TIMEOUT_S
@@ -41,10 +41,10 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
         machines.start(*servers)
 
         run_unit(first)
-        assert Folder(backup).numbers() == [1, 2]
+        assert BackupSet(backup).numbers() == [1, 2]
         finalize(first)
         run_unit(first)
-        assert Folder(backup).numbers() == [2, 3]
+        assert BackupSet(backup).numbers() == [2, 3]
         assert read_schedule(first.folder).good_at_s != recorded.good_at_s
         assert first.run("backup", "verify", str(backup)).code == 0
 
@@ -61,16 +61,16 @@ def test_the_old_schedule_adds_to_the_old_folder_before_and_after_the_cluster_is
     with machines.unpacked(release, tmp_path) as (servers, _, _):
         first = servers[0]
         backup = machines.backup_of(first)
-        assert Folder(backup).numbers() == [1]
+        assert BackupSet(backup).numbers() == [1]
         machines.start(*servers)
 
         # Depending on the date, the node also makes up a missed run.
         assert first.run("schedule-backup", "--now", "--json").json["folder"] == str(backup)
-        before = Folder(backup).numbers()[-1]
+        before = BackupSet(backup).numbers()[-1]
         assert before > 1
         finalize(first)
         assert first.run("schedule-backup", "--now", "--json").json["keep"] == 2
-        older, _ = Folder(backup).numbers()
+        older, _ = BackupSet(backup).numbers()
         assert older >= before
         assert first.run("backup", "verify", str(backup)).code == 0
 

@@ -15,7 +15,7 @@ from rich.console import Group
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.members import ListedNode
-from node.backup import Destination, Folder, Run, Source, writing
+from node.backup import BackupRun, BackupSet, Destination, Source, writing
 from node.catalog.references import reference
 from node.client.copies import copies
 from node.client.errors import CommandError, Exit
@@ -254,8 +254,8 @@ def _save(
                 Exit.USAGE,
             )
         folder.check_writable(source.level())
-        run = Run(source, folder, {}, output)
-        made = run.everything()
+        run = BackupRun(source, folder, {}, output)
+        made = run.save_cluster()
         folder.add(made, source.level())
     problems = [
         f"the backup lacks {_reference(best[key])}; save it with: {_mirror(best[key])}"
@@ -345,8 +345,8 @@ class Survivors(Source):
     def changes(self, repository: RepoId, since: int, until: int) -> Iterator[Change]:
         return self._of(repository).changes(repository, since, until)
 
-    def copy(self, repository: RepoId, pack: PackRef, folder: Folder) -> bool:
+    def copy(self, repository: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         return self._of(repository).copy(repository, pack, folder)
 
-    def copy_file(self, repository: RepoId, file: LargeFile, folder: Folder) -> bool:
+    def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
         return self._of(repository).copy_file(repository, file, folder)

@@ -10,7 +10,7 @@ import tempfile
 from contextlib import closing
 from pathlib import Path
 
-from node.backup import Damaged, Folder, Source, file_of, objects_of, writing
+from node.backup import BackupSet, Damaged, Source, file_of, objects_of, writing
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.sending.local import LocalRepository
@@ -72,7 +72,7 @@ def mirror_id(
         )
 
 
-def _save_objects(source: Source, register: Register, files: Folder, target: Path) -> None:
+def _save_objects(source: Source, register: Register, files: BackupSet, target: Path) -> None:
     for pack in register.needs(0).packs:
         if not source.copy(register.repository, pack, files):
             raise CommandError(
@@ -95,7 +95,7 @@ def _save_objects(source: Source, register: Register, files: Folder, target: Pat
         raise CommandError(f"the download is damaged: {error}") from error
 
 
-def _save_large_files(source: Source, register: Register, files: Folder, target: Path) -> None:
+def _save_large_files(source: Source, register: Register, files: BackupSet, target: Path) -> None:
     """Downloads the available large files into git-lfs's object directory."""
     for sha256, listed in register.files.items():
         if not source.copy_file(register.repository, listed.file, files):

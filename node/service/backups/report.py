@@ -7,7 +7,7 @@ from math import isinf
 from typing import Literal
 
 from node.answers.backups import BackupTask, ScheduledBackup
-from node.catalog.backup_schedules import Run, Schedule, Task, age_ms, is_overdue
+from node.catalog.backup_schedules import Schedule, ScheduledRun, Task, age_ms, is_overdue
 from node.catalog.restoration import held_back
 
 State = Literal["ok", "warning", "pending", "failed", "overdue", "held", "off"]
@@ -90,7 +90,7 @@ def _detail(schedule: Schedule, task: Task, state: State, age: float) -> str:
     return "; ".join(parts)
 
 
-def _completion(run: Run, age: float) -> str:
+def _completion(run: ScheduledRun, age: float) -> str:
     when = "at an unknown time, because a clock was wrong" if isinf(age) else _ago(age / 1000)
     if run.task == "verification":
         return f"the last verification passed {when}"

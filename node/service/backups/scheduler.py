@@ -13,7 +13,16 @@ import structlog
 from msgspec.structs import replace
 
 from node.access.records import SYSTEM
-from node.catalog.backup_schedules import Plan, Results, Run, Schedule, Task, due, ended, folder_key
+from node.catalog.backup_schedules import (
+    Plan,
+    Results,
+    Schedule,
+    ScheduledRun,
+    Task,
+    due,
+    ended,
+    folder_key,
+)
 from node.common.platform.operator_files import BackupSchedule
 from node.common.tasks import cancel_all
 from node.crypto.keys import KeyRefused
@@ -120,7 +129,7 @@ class BackupScheduler:
         def claimed(found: Schedule | None) -> Schedule | None:
             if found is None or self._schedules.is_held(found) or due(found, now_ms) != task:
                 return found
-            return replace(found, running=Run(task, self._me, found.revision, now_ms))
+            return replace(found, running=ScheduledRun(task, self._me, found.revision, now_ms))
 
         await self._schedules.change(SYSTEM, key, claimed)
         self._waiting.pop(key, None)
@@ -138,7 +147,7 @@ class BackupScheduler:
         if not working.cancelled():
             await self._record(schedule.plan, claim, working.result())
 
-    def _holds(self, key: str, claim: Run) -> bool:
+    def _holds(self, key: str, claim: ScheduledRun) -> bool:
         schedule = self._schedules.current.get(key)
         return schedule is not None and schedule.running == claim
 
@@ -153,7 +162,7 @@ class BackupScheduler:
         job = BackupJob(task, schedule.plan, secrets, sources[first:] + sources[:first])
         return await self._runner.run(job)
 
-    async def _record(self, plan: Plan, claim: Run, result: BackupResult) -> None:
+    async def _record(self, plan: Plan, claim: ScheduledRun, result: BackupResult) -> None:
         """Tries until the result is stored, or another node has withdrawn the claim."""
         run = replace(
             claim,
@@ -173,12 +182,12 @@ class BackupScheduler:
             except NodeError:
                 await asyncio.sleep(ROUND_S)
 
-    async def _interrupt(self, key: str, claim: Run) -> None:
+    async def _interrupt(self, key: str, claim: ScheduledRun) -> None:
         error = "the node stopped, or was cut off"
         run = replace(claim, ended_ms=self._clock.wall_ms(), error=error, interrupted=True)
         await self._end(key, claim, run)
 
-    async def _end(self, key: str, claim: Run, run: Run) -> None:
+    async def _end(self, key: str, claim: ScheduledRun, run: ScheduledRun) -> None:
         await self._schedules.change(SYSTEM, key, lambda found: found and ended(found, claim, run))
 
     # ------------------------------------------------------------ this machine's folder
@@ -225,6 +234,10 @@ def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:
 
 def _of_timer(timer: BackupSchedule, node: NodeId) -> Schedule:
     good_ms = 1000 * timer.good_at_s
-    completed = Run("backup", node, 1, good_ms, good_ms, warning=timer.warning) if good_ms else None
+    completed = (
+        ScheduledRun("backup", node, 1, good_ms, good_ms, warning=timer.warning)
+        if good_ms
+        else None
+    )
     plan = Plan(timer.folder or "an unknown folder", node)
     return Schedule(plan, 1000 * timer.scheduled_at_s, timer=True, backup=Results(completed))

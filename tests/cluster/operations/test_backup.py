@@ -13,7 +13,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.folder import Folder, file_of, files_of
+from node.backup.backup_set import BackupSet, file_of, files_of
 from node.backup.proof import saved_value
 from node.backup.source import Source
 from node.client.errors import CommandError, Exit
@@ -87,7 +87,7 @@ def site(tmp_path: Path) -> Iterator[ClosedCluster]:
 
 
 def saved(path: Path, name: str) -> Register:
-    folder = Folder(path)
+    folder = BackupSet(path)
     last = folder.backup(folder.numbers()[-1])
     return saved_value(folder, RepoId(name), last.repositories[RepoId(name)], last.signers)
 
@@ -155,7 +155,7 @@ def while_clients_push(
                 work.git("push", address, f"HEAD:refs/heads/c{number}", ok=False).code == 0
             )
 
-    def slowly(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
+    def slowly(source: Source, name: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         if not waited:
             waited.append(sum(pushes))
             wait(lambda: sum(pushes) > waited[0] + CLIENTS, 90, "pushes go on during the backup")
@@ -298,7 +298,9 @@ def test_later_backups_copy_only_the_missing_packs(
     )
 
     pack, index = files_of(saved(path, "acme/r0").needs(0).packs[-1])
-    snapshot = file_of(Folder(path).backup(3).repositories[RepoId("acme/web")].snapshot, "snapshot")
+    snapshot = file_of(
+        BackupSet(path).backup(3).repositories[RepoId("acme/web")].snapshot, "snapshot"
+    )
     for file, numbers, hurt in (
         (pack, [3], "acme/r0"),
         (index, [3], "acme/r0"),
@@ -329,7 +331,7 @@ def test_later_backups_copy_only_the_missing_packs(
     copy = Source.copy
     struck = []
 
-    def disturbed(source: Source, name: RepoId, pack: PackRef, folder: Folder) -> bool:
+    def disturbed(source: Source, name: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         if name == "acme/r2" and not struck:
             struck.append(name)
             for each in ("acme/r0", "acme/r2"):
@@ -356,4 +358,4 @@ def test_later_backups_copy_only_the_missing_packs(
     with pytest.raises(CommandError, match="backup 6 missed 1") as missed:
         backup(site.url, path, 1, output)
     assert missed.value.code == Exit.FAILED
-    assert Folder(path).numbers() == [5, 6]
+    assert BackupSet(path).numbers() == [5, 6]

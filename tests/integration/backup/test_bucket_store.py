@@ -12,8 +12,8 @@ import pyrage
 import pytest
 
 from node.backup import Keep, new_secret, prune_backups, verify_backups
+from node.backup.backup_set import Backup, Saved, file_of
 from node.backup.concurrency import TOMBSTONE, Overtaken
-from node.backup.folder import Backup, Saved, file_of
 from node.backup.opening import reading, writing
 from node.client.errors import CommandError, Exit
 from node.command.backup.listing import list_backups

@@ -7,7 +7,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import Destination, Folder, Run, make_backup, verify_backups, writing
+from node.backup import BackupRun, BackupSet, Destination, make_backup, verify_backups, writing
 from node.backup.backup import ROUNDS_MAX
 from node.backup.proof import value_of
 from node.client.errors import CommandError
@@ -69,13 +69,13 @@ def record_at(node):
 @contextmanager
 def before_each_read_of_rights(action, *, reads=LAST_READ + 1):
     numbers = count()
-    save = Run._save_rights
+    save = BackupRun._save_rights
 
     def disturbed(run):
         action(next(numbers))
         return save(run)
 
-    with patch.object(Run, "_save_rights", disturbed):
+    with patch.object(BackupRun, "_save_rights", disturbed):
         yield
     assert next(numbers) == reads
 
@@ -111,7 +111,7 @@ def test_a_branch_that_is_deleted_before_its_repository_becomes_public_is_not_sa
 
     with before_each_read_of_rights(publish, reads=3):
         backup(node.url, node.backups, None, Recorder())
-    folder = Folder(node.backups)
+    folder = BackupSet(node.backups)
     assert list(value_of(folder, folder.backup(1), WEB).refs) == ["refs/heads/main"]
 
 
@@ -127,7 +127,7 @@ def test_a_repository_that_leaves_the_trash_at_the_last_moment_is_saved(node):
 
     with before_each_read_of_rights(work):
         backup(node.url, node.backups, None, Recorder())
-    assert "acme/old" in Folder(node.backups).backup(1).repositories
+    assert "acme/old" in BackupSet(node.backups).backup(1).repositories
 
 
 @pytest.mark.parametrize("has_lists", [False, True])
@@ -145,7 +145,7 @@ def test_a_backup_fails_if_a_repository_is_replaced_at_the_last_moment(node, has
     problem = f"backup 2 .*could not confirm the rights of {WEB}"
     with before_each_read_of_rights(work), pytest.raises(CommandError, match=problem):
         backup(node.url, node.backups, 1, Recorder())
-    assert Folder(node.backups).numbers() == [1, 2]
+    assert BackupSet(node.backups).numbers() == [1, 2]
     with pytest.raises(CommandError, match=problem):
         verify(node.backups, Recorder())
 

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 import pytest
 
 from node.access.records import RecordRefused, RepositoryRecord, check_level
-from node.access.unfinished import Run
+from node.access.unfinished import UnfinishedRun
 from node.backup.source import Source
 from node.client.errors import CommandError
 from node.command.backup.backup import backup
@@ -142,7 +142,7 @@ def test_a_restore_fails_if_one_from_another_folder_has_not_written_the_settings
 
 
 def test_an_unfinished_restore_is_not_recorded_below_level_6():
-    record = RepositoryRecord(unfinished=Run("restore", "0" * 64))
+    record = RepositoryRecord(unfinished=UnfinishedRun("restore", "0" * 64))
     with pytest.raises(RecordRefused, match="needs cluster level 6"):
         check_level(record, 5)
 

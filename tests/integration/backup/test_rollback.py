@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.folder import backup_file
+from node.backup.backup_set import backup_file
 from node.backup.opening import writing
 from node.protocol.model.names import RepositoryName
 from tests.integration.backup.rollbacks import operator, reasons

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from node.backup import rebuild
-from node.backup.folder import Folder
+from node.backup.backup_set import BackupSet
 from node.client.errors import CommandError
 from node.client.rest import request
 from node.command.backup.backup import backup
@@ -131,4 +131,4 @@ def test_a_new_cluster_gets_the_complete_copy_of_a_half_restored_repository(node
         new.do("DELETE", f"/repos/{NAMES[0]}")
         with pytest.raises(CommandError, match="was incomplete at the backup"):
             restore(new.url, folder, Recorder(), number=2, trust_names=True)
-    assert Folder(folder).numbers() == [1, 2]
+    assert BackupSet(folder).numbers() == [1, 2]

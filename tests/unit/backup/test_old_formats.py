@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.folder import Folder, backup_file
+from node.backup.backup_set import BackupSet, backup_file
 from node.command.backup.prune import prune
 from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder
@@ -25,7 +25,7 @@ def test_pruning_keeps_every_file_that_the_backup_of_a_release_needs(release, tm
                 file.parent.mkdir(parents=True, exist_ok=True)
                 file.write_bytes(archive.extractfile(member).read())
     path = tmp_path / "backup"
-    last = Folder(path).numbers()[-1]
+    last = BackupSet(path).numbers()[-1]
     shutil.copy(path / backup_file(last), path / backup_file(last + 1))
     assert prune(path, 1, Recorder())["kept"] == [last + 1]
     verify(path, Recorder())

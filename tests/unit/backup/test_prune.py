@@ -9,7 +9,7 @@ from datetime import datetime
 import msgspec
 import pytest
 
-from node.backup.folder import Backup, Folder, OnlyCopy, Saved, backup_file, file_of
+from node.backup.backup_set import Backup, BackupSet, OnlyCopy, Saved, backup_file, file_of
 from node.backup.opening import reading, writing
 from node.backup.prune import prune_backups
 from node.backup.retention import Keep
@@ -106,7 +106,7 @@ def test_pruning_can_be_killed_at_any_step(tmp_path):
     ):
         verify(tmp_path / str(step), Recorder())
         assert run(step)["kept"] == [5]
-        assert len(list(Folder(tmp_path / str(step)).files())) == 1
+        assert len(list(BackupSet(tmp_path / str(step)).files())) == 1
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_the_last_complete_copy_is_protected_until_it_is_given_up(tmp_path, fiel
 def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
     fill(tmp_path, {}, {}, {})
     (
-        tmp_path / file_of(Folder(tmp_path).backup(3).repositories[NAME].snapshot, "snapshot")
+        tmp_path / file_of(BackupSet(tmp_path).backup(3).repositories[NAME].snapshot, "snapshot")
     ).unlink()
     with pytest.raises(CommandError, match=r"--keep 1 --give-up 3$"):
         prune(tmp_path, 1, Recorder())
@@ -132,7 +132,7 @@ def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
 
 def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path, monkeypatch):
     with monkeypatch.context() as newer:
-        newer.setattr("node.backup.folder.FORMAT_MAX", 99)
+        newer.setattr("node.backup.backup_set.FORMAT_MAX", 99)
         fill(tmp_path, {}, level=99)
     fill(tmp_path, {}, {})
     with pytest.raises(CommandError, match="needs a newer version"):
@@ -159,7 +159,7 @@ def test_pruning_refuses_a_busy_folder_and_wrong_arguments(tmp_path):
     assert code(give_up=[3]) == Exit.NOT_FOUND
     assert code(give_up=[1, 2]) == Exit.USAGE
     assert code(tmp_path / "typo") == Exit.NOT_FOUND
-    assert Folder(tmp_path).numbers() == [1, 2]
+    assert BackupSet(tmp_path).numbers() == [1, 2]
     assert not (tmp_path / "typo").exists()
 
 

@@ -5,7 +5,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from node.catalog.backup_schedules import DAY_MS, HOUR_MS, Plan, Results, Run, Schedule
+from node.catalog.backup_schedules import DAY_MS, HOUR_MS, Plan, Results, Schedule, ScheduledRun
 from node.checks.backups import scheduled_backups
 from node.command.local.home import ClusterNode
 from node.service.backups.report import report
@@ -15,7 +15,7 @@ NODES = [
     ClusterNode(f"node-{number}", 0, Path("/nowhere"), f"https://git{number}.example.org")
     for number in (1, 2)
 ]
-GOOD = Run("backup", "node-1", 1, NOW_MS - HOUR_MS, NOW_MS - HOUR_MS, 7)
+GOOD = ScheduledRun("backup", "node-1", 1, NOW_MS - HOUR_MS, NOW_MS - HOUR_MS, 7)
 FAILED = replace(GOOD, error="it is refused")
 BUCKET = Schedule(
     Plan("s3://company/git", verify_days=7),

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.folder import Backup, Saved, backup_file, file_of
+from node.backup.backup_set import Backup, Saved, backup_file, file_of
 from node.backup.objects import objects_of
 from node.backup.opening import writing
 from node.backup.proof import value_in

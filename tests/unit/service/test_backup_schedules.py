@@ -19,8 +19,8 @@ from node.catalog.backup_schedules import (
     INCOMPLETE_TRIES,
     Plan,
     Results,
-    Run,
     Schedule,
+    ScheduledRun,
     basis_of_plan,
     due,
     folder_key,
@@ -352,7 +352,7 @@ async def test_below_its_level_nothing_is_stored_and_only_the_timers_node_report
 
 
 def completed(at_ms, plan=BUCKET):
-    return Schedule(plan, 0, backup=Results(Run("backup", A, 1, at_ms, at_ms, 1)))
+    return Schedule(plan, 0, backup=Results(ScheduledRun("backup", A, 1, at_ms, at_ms, 1)))
 
 
 @pytest.mark.parametrize(
@@ -401,7 +401,7 @@ def test_a_backup_from_the_future_is_not_reported_as_recent():
 @pytest.mark.parametrize(("number", "next_h"), [(0, 2), (7, 24)])
 def test_incomplete_backups_are_not_repeated_until_they_displace_the_others(number, next_h):
     at_ms = MIDNIGHT_MS + HOUR_MS
-    failed = Run("backup", A, 1, at_ms, at_ms, number, "a large file is lost")
+    failed = ScheduledRun("backup", A, 1, at_ms, at_ms, number, "a large file is lost")
     schedule = Schedule(BUCKET, 0, backup=Results(None, failed, INCOMPLETE_TRIES))
     hours = (hour for hour in range(1, 30) if due(schedule, MIDNIGHT_MS + hour * HOUR_MS))
     assert next(hours) == next_h

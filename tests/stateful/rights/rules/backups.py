@@ -5,7 +5,7 @@ from copy import deepcopy
 from dataclasses import replace
 from unittest.mock import patch
 
-from node.backup import Run, writing
+from node.backup import BackupRun, writing
 from tests.stateful.cluster import NODES
 from tests.stateful.rights import commands
 from tests.stateful.rights.edits import Edit, perform
@@ -107,7 +107,7 @@ def restore_a_busy_cluster(s):
     """A repository gets a token and a new name whenever the backup is about to read the rights."""
     repository = s.writable_repository()
     owner = s.model.name_of(s.model[repository].owner)
-    save = Run._save_rights
+    save = BackupRun._save_rights
 
     def disturbed(run):
         name = s.model.name_of(repository)
@@ -119,7 +119,7 @@ def restore_a_busy_cluster(s):
             perform(s, edit._replace(by=OPERATOR))
         return save(run)
 
-    with patch.object(Run, "_save_rights", disturbed):
+    with patch.object(BackupRun, "_save_rights", disturbed):
         s.cluster.must("backup", _folder(s))
     s.cluster.must("backup", "verify", _folder(s))
     s.cluster.found_again()

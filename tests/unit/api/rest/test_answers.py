@@ -13,7 +13,7 @@ from node.access.hooks import Deleted
 from node.access.records import Job, Protection, Record
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
-from node.access.unfinished import Run
+from node.access.unfinished import UnfinishedRun
 from node.answers import records
 from tests import ROOT
 
@@ -36,7 +36,7 @@ def read(answer: Answer) -> int:
         (records.ShownJob, Job),
         (records.ShownRule, Protection),
         (records.ShownDeletion, Deleted),
-        (records.ShownRun, Run),
+        (records.ShownRun, UnfinishedRun),
     ],
 )
 def test_an_entry_of_a_record_is_shown_with_the_fields_that_it_stores(shown, stored) -> None:

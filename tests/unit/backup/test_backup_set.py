@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.backup.folder import Backup, Damaged, Folder, Saved, backup_file, file_of
+from node.backup.backup_set import Backup, BackupSet, Damaged, Saved, backup_file, file_of
 from node.backup.opening import reading, writing
 from node.backup.proof import saved_value
 from node.backup.prune import remove_old
@@ -21,7 +21,7 @@ from tests.support.exits import refused
 from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 
-def add(folder: Folder, made: Snapshot) -> Saved:
+def add(folder: BackupSet, made: Snapshot) -> Saved:
     saved = Saved(
         made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
     )
@@ -73,9 +73,9 @@ def test_a_full_disk_at_any_sync_leaves_only_complete_files(
         path = tmp_path / str(number)
         with pytest.raises(CommandError, match="make room"), writing(path) as folder:
             add(folder, snapshot())
-        assert all(map(Folder(path).stored.check, Folder(path).files()))
+        assert all(map(BackupSet(path).stored.check, BackupSet(path).files()))
         assert not os.listdir(path / "partial")
-        visible.append(Folder(path).numbers())
+        visible.append(BackupSet(path).numbers())
     assert visible == [[]] * 6 + [[1]]
 
 
@@ -155,7 +155,7 @@ def test_the_backup_format_follows_the_cluster_level(tmp_path, monkeypatch):
         for level in (1, 2, 5, 6):
             folder.add(backup, level)
         with monkeypatch.context() as newer:
-            newer.setattr("node.backup.folder.FORMAT_MAX", 99)
+            newer.setattr("node.backup.backup_set.FORMAT_MAX", 99)
             folder.add(backup, 99)
         files = sorted(tmp_path.glob("backups/*"))
         assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [

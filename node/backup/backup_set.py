@@ -255,7 +255,7 @@ def given_up_file(number: int) -> str:
     return f"backups/{number:06}.given-up"
 
 
-class Folder:
+class BackupSet:
     """An open backup folder, for use within ``writing`` or ``reading``.
     File names are relative to it."""
 
