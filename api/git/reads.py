@@ -71,7 +71,7 @@ async def to_push(
     if _CONSISTENCY not in exchange.headers:
         fresh = replace(fresh, consistency=Consistency.LINEARIZABLE)
     service.writes.check(name)
-    await service.writes.expect(name)
+    await service.writes.expect_push(name)
 
     try:
         register = await read(service, exchange, name, fresh)
@@ -81,7 +81,7 @@ async def to_push(
         exchange.position = error.position
         reason = await service.writes.unreachable_quorum(name, error)
         raise _no_quorum(exchange, reason) from error
-    await service.writes.expect(name)
+    await service.writes.expect_push(name)
 
     if exchange.resends:  # Only now is it certain that no copy of the push can commit.
         confirmed = fresh.consistency is Consistency.LINEARIZABLE

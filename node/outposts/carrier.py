@@ -248,7 +248,7 @@ class Carrier:
                 await self._relays.on_quorum(target, file, self._env.entropy.txn_id(), pieces)
 
     async def create(self, name: RepositoryName, object_format: ObjectFormat | None) -> None:
-        outcome = await self._writes.make(name, SYSTEM, always, object_format)
+        outcome = await self._writes.create_internal(name, SYSTEM, always, object_format)
         _require(outcome)
 
     async def change(self, kind: ChangeKind, target: Register, **parts: Any) -> None:

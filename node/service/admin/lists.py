@@ -164,7 +164,7 @@ class ListWriter:
             )
         if not old:
             # REJECTED only means that the register already exists.
-            await self._writes.make(ACCESS_REPOSITORY, actor, admit)
+            await self._writes.create_internal(ACCESS_REPOSITORY, actor, admit)
         return await self._pushes.run(
             PushRequest(
                 ACCESS_REPOSITORY,

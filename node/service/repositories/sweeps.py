@@ -68,7 +68,7 @@ class Sweeps:
     ) -> Outcome:
         """Marks the repository.
         If it has no packs, no collection follows, so its orphans are dropped here."""
-        outcome = await self._writes.mark(name, by=by, now=now, orphans=orphans)
+        outcome = await self._writes.start_gc(name, by=by, now=now, orphans=orphans)
         if outcome.kind is not OutcomeKind.COMMITTED or not orphans:
             return outcome
         try:

@@ -451,7 +451,7 @@ class Pushes:
         tiny = {pack.sha256 for pack in carried(quarantine.inline)}
         large = tuple(pack for pack in quarantine.packs if pack.sha256 not in tiny)
         if large:
-            rejection = await self._writes.stale(write)
+            rejection = await self._writes.reject_if_stale(write)
             if rejection:
                 return rejection
 

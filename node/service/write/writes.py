@@ -170,7 +170,7 @@ class Writes:
         )
         return await self.submit(write)
 
-    async def mark(
+    async def start_gc(
         self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool = False
     ) -> Outcome:
         """Submits the marker change that starts garbage collection on the nodes (K3). If ``now`` is
@@ -227,7 +227,7 @@ class Writes:
         """Returns the version of the last deletion known to this node, or 0."""
         return (await self._replicas.get(name.key)).register.deleted_at_version
 
-    async def make(
+    async def create_internal(
         self,
         name: RepositoryName,
         actor: str,
@@ -371,7 +371,7 @@ class Writes:
         It is called when a client lists refs before a push."""
         self.limiter.check(name.key)
 
-    async def expect(self, name: RepositoryName) -> None:
+    async def expect_push(self, name: RepositoryName) -> None:
         """Prepares for a push by a client that has the right to push and asks for the refs.
         Failures are left to the push."""
         with suppress(NodeError, TimeoutError):
@@ -599,7 +599,7 @@ class Writes:
             tries=write.tries,
         )
 
-    async def stale(self, write: WriteRequest) -> Outcome | None:
+    async def reject_if_stale(self, write: WriteRequest) -> Outcome | None:
         """Returns a rejection if a large push conflicts with the committed state, and ``None``
         otherwise. A rejected pack is not copied to any node. This node may be behind, so a majority
         has to confirm the conflict."""

@@ -71,7 +71,7 @@ async def test_a_collection_renews_the_bitmap_before_it_hides_the_old_packs(tmp_
         folder = await covered(cluster, 2)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         indexed = watch_hiding(cluster, folder)
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
         await until(lambda: indexed, every_s=0.02)
         assert indexed == [set((await cluster[A].replica()).register.packs)]
 
@@ -119,7 +119,7 @@ async def test_a_restart_does_not_extend_the_retention_of_swept_packs(
         gone = history(1, b"gone")
         await push(cluster, A, "refs/heads/gone", None, gone)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
         folder = cluster[A].store.path(str(NAME))
         await until(
             lambda: sum(file.endswith(".idx") for file in pack_files(folder)) == 1, 60, every_s=0.02
@@ -155,7 +155,7 @@ async def test_a_hanging_bitmap_build_does_not_block_the_deletion_of_swept_packs
         await push(cluster, A, "refs/heads/gone", None, gone)
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
         await until(lambda: begun)
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
         replica = await cluster[A].replica()
         folder = cluster[A].store.path(str(NAME))
         await until(

@@ -156,7 +156,7 @@ async def test_the_graph_lists_no_commit_that_was_collected(tmp_path: Path, buil
         if not builds:
             cluster[A].store.repacker.make_graph = failing
         await push(cluster, A, "refs/heads/gone", gone[-1], [])
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
         await covered(cluster, 1)
         assert gone[-1].oid not in listed(folder)
         assert len(listed(folder)) == (300 if builds else 0)
@@ -315,7 +315,7 @@ async def test_a_forged_graph_does_not_make_a_collection_drop_history(tmp_path: 
 
         repacker.make_graph = failing
         repacker.collect = watched
-        await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
         await until(lambda: len(list(folder.glob("objects/pack/*.pack"))) == 1, every_s=0.02)
         assert set(counts) == {"2\n"}, "the graph was wrong during the collection"
         stored = git("-C", folder, "cat-file", "--batch-all-objects", "--batch-check")

@@ -596,7 +596,7 @@ class Client:
         ref = RefName(f"refs/heads/{self._seed}-{rng.randrange(3)}")
         draw = rng.random()
         if draw < 0.05:
-            outcome = await self._cluster[node].service.writes.mark(
+            outcome = await self._cluster[node].service.writes.start_gc(
                 NAME, by=Credential(), now=rng.random() < 0.8
             )
             self._counts[f"mark {outcome.kind.value}"] += 1

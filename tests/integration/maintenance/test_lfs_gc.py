@@ -52,7 +52,7 @@ async def push(
 
 
 async def swept(cluster: InProcessCluster, *, now: bool = True, orphans: bool = True) -> None:
-    await cluster[A].service.writes.mark(NAME, by=Credential(), now=now, orphans=orphans)
+    await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=now, orphans=orphans)
     replica = await cluster[A].replica()
     await until(lambda: not replica.register.marked_packs, every_s=0.02)
 

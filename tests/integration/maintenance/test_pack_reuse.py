@@ -148,5 +148,5 @@ def test_clones_are_exact_after_force_pushes_repacks_collections_and_forks(tmp_p
         service = server.service.cluster[A].service
         on_node(server, service.forks.fork(NAME, FORK, by=Credential(operator=A), key=None))
         check(FORK)
-        on_node(server, service.writes.mark(NAME, by=Credential(), now=True))
+        on_node(server, service.writes.start_gc(NAME, by=Credential(), now=True))
         assert check() == 1

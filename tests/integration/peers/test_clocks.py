@@ -47,7 +47,9 @@ async def deleted_branch(cluster):
 
 
 async def sweep(cluster, node=C):
-    return await cluster[node].service.writes.mark(NAME, by=Credential(), now=False, orphans=True)
+    return await cluster[node].service.writes.start_gc(
+        NAME, by=Credential(), now=False, orphans=True
+    )
 
 
 @pytest.mark.parametrize(
@@ -156,7 +158,7 @@ async def test_a_jump_of_the_clock_does_not_shorten_the_grace_period_of_obsolete
         main = history(1)
         await push(cluster, C, MAIN, None, main)
         await push(cluster, C, "refs/heads/topic", None, history(1, b"topic", main[-1]))
-        await cluster[C].service.writes.mark(NAME, by=Credential(), now=True)
+        await cluster[C].service.writes.start_gc(NAME, by=Credential(), now=True)
         packs = cluster[C].store.path(str(NAME)) / "objects" / "pack"
         remover = cluster[C].runtime.housekeeping.packing._removal
         await until(lambda: remover._hidden_at.get(NAME.key), 60, every_s=0.02)

@@ -58,7 +58,7 @@ async def test_a_sweep_stops_bundle_downloads_and_frees_their_disk_space(tmp_pat
         reading = bundle.read(0, bundle.size_bytes)
         assert len(await anext(reading)) == 15_000
         with capture_logs() as lines:
-            await cluster[A].service.writes.mark(NAME, by=Credential(), now=True)
+            await cluster[A].service.writes.start_gc(NAME, by=Credential(), now=True)
             await until(lambda: any(line["event"] == "bundle withdrawn" for line in lines))
         with pytest.raises(StorageError, match="withdrawn"):
             await anext(reading)

@@ -224,7 +224,7 @@ async def _sweep(script: Script, node: Subject) -> bool:
     replica = await node.replica()
     try:
         if not replica.register.marked:
-            await node.runtime.service.writes.mark(NAME, by=Credential(), now=True)
+            await node.runtime.service.writes.start_gc(NAME, by=Credential(), now=True)
         if replica.register.marked_packs:
             with suppress(NotReplaced):
                 await garbage_collector(node.runtime).collect(replica.register)

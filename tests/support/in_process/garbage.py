@@ -47,7 +47,7 @@ async def with_garbage(
 
 
 async def mark(cluster: InProcessCluster, node: NodeId = A, *, now: bool = True) -> None:
-    outcome = await cluster[node].service.writes.mark(NAME, by=Credential(), now=now)
+    outcome = await cluster[node].service.writes.start_gc(NAME, by=Credential(), now=now)
     assert outcome.kind is OutcomeKind.COMMITTED, outcome
 
 

@@ -23,7 +23,7 @@ async def test_clients_cannot_write_the_repository_list_even_in_an_open_cluster(
         removal = Command(entry_tag(WEB), client.service.access.refs[entry_tag(WEB)].oid, ZERO_OID)
         for attempt in (
             lambda: push_to(client.service, ACCESS_REPOSITORY, [removal], by=client.by),
-            lambda: client.service.writes.mark(ACCESS_REPOSITORY, by=client.by, now=True),
+            lambda: client.service.writes.start_gc(ACCESS_REPOSITORY, by=client.by, now=True),
             lambda: client.create(ACCESS_REPOSITORY.key),
             lambda: client.delete(ACCESS_REPOSITORY.key),
             lambda: client.rename(WEB, ACCESS_REPOSITORY.key),

@@ -69,7 +69,7 @@ async def test_all_nodes_report_a_missing_file_until_it_is_uploaded_or_unreferen
         assert await reported() == [{file_of(b"b").sha256}] * 3
         git("update-ref", "refs/heads/main", first, cwd=web.client(WEB))
         await web.push(WEB)
-        await web.service.writes.mark(NAME, by=OPERATOR, now=True)
+        await web.service.writes.start_gc(NAME, by=OPERATOR, now=True)
         replica = await web.cluster[A].replica(NAME)
         await until(lambda: not replica.applied_register.marked_packs, every_s=0.02)
         assert await reported() == [set()] * 3
