@@ -4,8 +4,8 @@ from node.checks.check import Check, NodeStatus, by_answer
 from node.checks.mirrors import CHECK, LIST_COMMAND, of_mirrors
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
-from node.command.access.push_mirrors import listed
 from node.command.doctor.statuses import Statuses
+from node.command.hooks.push_mirrors import listed
 
 
 def same_targets(statuses: Statuses) -> list[Check]:

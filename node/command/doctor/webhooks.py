@@ -7,8 +7,8 @@ from node.checks.check import Check, by_answer, grouped
 from node.checks.webhooks import of_webhooks
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent
-from node.command.access.hooks import listed
 from node.command.doctor.statuses import Statuses
+from node.command.hooks.webhooks import listed
 from node.common.text.files import decode
 from node.config import StoredConfig
 from node.crypto.hook_keys import fingerprint

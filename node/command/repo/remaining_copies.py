@@ -9,7 +9,7 @@ from node.answers.nodes import Health
 from node.client.errors import CommandError
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
-from node.command.access import push_mirrors
+from node.command.hooks import push_mirrors
 from node.command.repo import outposts
 
 

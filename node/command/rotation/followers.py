@@ -11,7 +11,7 @@ from node.answers.hooks import HookShown
 from node.client.errors import CommandError
 from node.client.records import records
 from node.client.rest import NodeSilent, first_alive
-from node.command.access.hooks import listed
+from node.command.hooks.webhooks import listed
 from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
 from node.hooks.backlog import id_of

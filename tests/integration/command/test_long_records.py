@@ -11,10 +11,11 @@ from node.backup import rights
 from node.client import records
 from node.client.repositories import next_page
 from node.client.rest import get, request
-from node.command.access import groups, settings, tokens, transfer
+from node.command.access import groups, tokens, transfer
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.output import Output
+from node.command.repo import settings
 from tests.support.asgi import ask
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated

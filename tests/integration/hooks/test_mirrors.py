@@ -76,7 +76,7 @@ async def upload(to, content):
 async def pair(tmp_path, capsys, monkeypatch):
     monkeypatch.setattr("node.hooks.backlog.PAUSE_S", 0.05)
     monkeypatch.setattr("node.hooks.sender.ROUND_S", 0.05)
-    monkeypatch.setattr("node.command.access.push_mirrors.POLL_S", 0.05)
+    monkeypatch.setattr("node.command.hooks.push_mirrors.POLL_S", 0.05)
     async with (
         site(tmp_path / "there") as there,
         terminal(there, capsys) as other,

@@ -7,7 +7,7 @@ import json
 from api.git.pkt import FLUSH_PKT, pkt_lines
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError
-from node.command.access import push_mirrors
+from node.command.hooks import push_mirrors
 from node.command.repo import outposts
 from node.maintenance.housekeeping import pack_scheduler
 from node.ports.errors import FetchFailed

@@ -24,7 +24,6 @@ from node.command.access import (
     links,
     log,
     protect,
-    settings,
     tokens,
     transfer,
     users,
@@ -32,6 +31,7 @@ from node.command.access import (
 from node.command.access.departure import Choices
 from node.command.access.tokens import Holder, whose
 from node.command.output import Output
+from node.command.repo import settings
 from tests.support.exits import refused
 from tests.support.fakes.access_node import AccessNode
 from tests.support.fakes.canned_server import answering

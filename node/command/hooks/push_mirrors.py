@@ -26,7 +26,7 @@ from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
 from node.client.wording import counted, some
 from node.client.writes import settled, write
-from node.command.access.hooks import checked_name
+from node.command.hooks.webhooks import checked_name
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.files import read_first_line

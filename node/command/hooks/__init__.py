@@ -1,0 +1,1 @@
+"""The commands for webhooks and push mirrors."""
