@@ -5,13 +5,13 @@ import asyncio
 import os
 from collections.abc import Callable
 from contextlib import suppress
-from hashlib import sha256
 from pathlib import Path
 
 from node.ports.errors import DiskFull, FileRefused
 from node.ports.large_files import SYNC_BYTES
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
+from node.storage.lfs.checksums import Check, write_note
 from node.storage.page_cache import is_cached, start_write_back
 from node.storage.threads import Threads
 
@@ -37,7 +37,7 @@ class DiskIncomingFile:
         self._target = target
         self._threads = threads
         self._spare_bytes = spare_bytes
-        self._hash = sha256()
+        self._check = Check(file)
         self._descriptor: int | None = None
         """Kept open after the first write, because ``fsync`` on a new descriptor may not report an
         earlier write error."""
@@ -55,7 +55,7 @@ class DiskIncomingFile:
         write_all(descriptor, piece)
         end = self.size_bytes + len(piece)
         start_write_back(descriptor, self.size_bytes, end)
-        self._hash.update(piece)
+        self._check.update(piece)
         # Regular syncs keep the final sync short (L2).
         if end // SYNC_BYTES > self.size_bytes // SYNC_BYTES:
             os.fsync(descriptor)
@@ -91,12 +91,13 @@ class DiskIncomingFile:
             os.close(descriptor)
 
     async def finish(self) -> None:
-        if self.size_bytes != self._file.size_bytes or self._hash.hexdigest() != self._file.sha256:
+        if self.size_bytes != self._file.size_bytes or not self._check.passed:
             raise FileRefused("the content does not match its SHA-256")
         await self._threads.finish(self._finish)
 
     def _finish(self) -> None:
         """Syncs the file and moves it into place. It replaces any copy, which may be corrupt."""
+        write_note(self._opened(), self._check.checksum)
         os.fsync(self._opened())
         self._target.parent.mkdir(exist_ok=True)
         new = not self._target.exists()

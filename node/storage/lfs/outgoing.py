@@ -8,13 +8,13 @@ between them take none of this process's memory.
 import errno
 import os
 from collections.abc import AsyncGenerator
-from hashlib import sha256
 from pathlib import Path
 from typing import IO
 
-from node.ports.errors import FileRefused
+from node.ports.errors import DiskRefused, FileRefused
 from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
+from node.storage.lfs.checksums import Check, read_note, write_note
 from node.storage.lfs.incoming import PIECE_BYTES
 from node.storage.page_cache import is_cached
 from node.storage.threads import Threads, wait_shielded
@@ -37,7 +37,7 @@ class OutgoingFile:
         self._file = file
         self._threads = threads
         self._read_to = offset
-        self._hash = None if offset else sha256()
+        self._check: Check | None = None
         self._opened: IO[bytes] | None = None
 
     async def pieces(self) -> AsyncGenerator[bytes | Stored, None]:
@@ -50,6 +50,8 @@ class OutgoingFile:
                 content = await ahead
                 end = self._read_to
                 ahead = self._threads.finish(self._step) if end < size else None
+                if end == size and self._check is not None:
+                    await self._verify(self._check)
                 while at < end:
                     piece = content or await self._piece(at, end - at)
                     at += len(piece)
@@ -64,6 +66,26 @@ class OutgoingFile:
             if self._opened is not None:
                 self._opened.close()
 
+    async def _verify(self, check: Check) -> None:
+        """Raises unless the bytes that were read are the file's.
+        Only a full check can find that the file is damaged."""
+        if check.passed and not check.is_full:
+            return
+        full = check if check.is_full else await self._check_fully()
+        if not full.passed:
+            raise FileRefused(_DAMAGE)
+        await self._threads.finish(self._note, full.checksum)
+        if full.checksum != check.checksum:
+            raise DiskRefused("the file is intact, but one read of it returned other bytes")
+
+    async def _check_fully(self) -> Check:
+        # If the caller does not wait for this check, the next read begins with a full one.
+        await self._threads.finish(self._note, b"")
+        check = Check(self._file)
+        for first in range(0, self._file.size_bytes, STEP_BYTES):
+            await self._threads.finish(self._read_step, first, check)
+        return check
+
     async def _piece(self, at: int, left: int) -> bytes | Stored:
         assert self._opened is not None
         size = min(STORED_BYTES, left)
@@ -77,25 +99,33 @@ class OutgoingFile:
         """Reads and hashes the next step.
         Returns its content if that is a single piece, as a small file is."""
         first = self._read_to
-        end = min(self._read_to + STEP_BYTES, self._file.size_bytes)
-        while self._read_to < end:
-            piece = self._read(self._read_to, min(PIECE_BYTES, end - self._read_to))
-            self._read_to += len(piece)
-            if self._hash is not None:
-                self._hash.update(piece)
-        if (
-            end == self._file.size_bytes
-            and self._hash is not None
-            and self._hash.hexdigest() != self._file.sha256
-        ):
-            raise FileRefused(_DAMAGE)
-        return piece if len(piece) == end - first else b""
+        if first == 0:
+            self._check = Check(self._file, read_note(self._descriptor()))
+        self._read_to, piece = self._read_step(first, self._check)
+        return piece if len(piece) == self._read_to - first else b""
 
-    def _read(self, at: int, size: int) -> bytes:
+    def _read_step(self, at: int, check: Check | None) -> tuple[int, bytes]:
+        """Returns the end of the step, and its last piece."""
+        end = min(at + STEP_BYTES, self._file.size_bytes)
+        while at < end:
+            piece = self._read(at, min(PIECE_BYTES, end - at))
+            at += len(piece)
+            if check is not None:
+                check.update(piece)
+        return end, piece
+
+    def _note(self, checksum: bytes) -> None:
+        write_note(self._descriptor(), checksum)
+
+    def _descriptor(self) -> int:
         if self._opened is None:
             self._opened = self._path.open("rb", buffering=0)
+        return self._opened.fileno()
+
+    def _read(self, at: int, size: int) -> bytes:
+        descriptor = self._descriptor()
         try:
-            piece = os.pread(self._opened.fileno(), size, at)
+            piece = os.pread(descriptor, size, at)
         except OSError as error:
             if error.errno != errno.EIO:
                 raise

@@ -4,15 +4,17 @@ import errno
 import os
 from collections.abc import Collection, Iterator
 from contextlib import aclosing, closing
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
-from node.ports.errors import DiskFailed, DiskFull, FileRefused
+from node.ports.errors import DiskFailed, DiskFull, DiskRefused, FileRefused
 from node.ports.stored import as_bytes
 from node.storage import page_cache
-from node.storage.lfs import incoming, outgoing
+from node.storage.lfs import checksums, incoming, outgoing
 from node.storage.lfs.disk import DiskFiles
 from tests.support.in_process.runtime import chunks_of
 from tests.support.values.lfs import file_of
@@ -34,6 +36,28 @@ def small_steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch)
         monkeypatch.setattr(outgoing, name, size)
     for module in (incoming, outgoing):
         monkeypatch.setattr(module, "is_cached", lambda *_: request.param == "cached")
+
+
+@pytest.fixture
+def fully_checked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """The sizes of the pieces whose SHA-256 has been computed."""
+    try:
+        os.setxattr(tmp_path, checksums.ATTRIBUTE, b"")
+    except OSError:
+        pytest.skip("this file system has no extended attributes")
+    sizes = []
+
+    class Counted:
+        def __init__(self) -> None:
+            self._hash = sha256()
+            self.hexdigest = self._hash.hexdigest
+
+        def update(self, piece: bytes) -> None:
+            sizes.append(len(piece))
+            self._hash.update(piece)
+
+    monkeypatch.setattr(checksums, "sha256", Counted)
+    return sizes
 
 
 async def put(files: DiskFiles, content: bytes = LOGO) -> None:
@@ -108,6 +132,74 @@ async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path
     await put(files)
     assert await files.remove_others(FILE.sha256[:2], named, 0, rescue=False) == (1, 0)
     assert await read(files, 5) == LOGO[5:]
+
+
+async def test_the_sha256_of_an_upload_is_not_computed_again(
+    files: DiskFiles, fully_checked: list[int]
+) -> None:
+    await put(files)
+    assert await read(files) == LOGO
+    assert sum(fully_checked) == len(LOGO)
+
+
+@pytest.mark.usefixtures("small_steps")
+@pytest.mark.parametrize("note", [None, b"", b"short", bytes(16)])
+async def test_a_missing_or_wrong_note_costs_one_full_check(
+    files: DiskFiles, tmp_path: Path, fully_checked: list[int], note: bytes | None
+) -> None:
+    await put(files)
+    [path] = tmp_path.glob(".lfs/??/*")
+    path.unlink()
+    path.write_bytes(LOGO)
+    if note is not None:
+        os.setxattr(path, checksums.ATTRIBUTE, note)
+    path.chmod(0o444)
+    fully_checked.clear()
+
+    assert await read(files) == LOGO
+    assert await read(files) == LOGO
+    assert sum(fully_checked) == len(LOGO)
+    assert path.stat().st_mode & 0o777 == 0o444
+
+
+@pytest.mark.parametrize("code", [errno.ENOSPC, errno.ENOTSUP, errno.EROFS])
+async def test_files_are_stored_and_verified_where_no_note_can_be_written(
+    files: DiskFiles, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, code: int
+) -> None:
+    refuse = Mock(side_effect=OSError(code, os.strerror(code)))
+    monkeypatch.setattr(os, "setxattr", refuse)
+    await put(files)
+    assert await read(files) == LOGO
+    assert refuse.call_count == 2
+    damage(tmp_path, LOGO[::-1])
+    with pytest.raises(FileRefused):
+        await read(files)
+
+
+async def test_a_note_does_not_verify_its_file_under_another_name(
+    files: DiskFiles, tmp_path: Path
+) -> None:
+    await put(files)
+    other = file_of(LOGO[::-1])
+    [path] = tmp_path.glob(".lfs/??/*")
+    os.renames(path, tmp_path / ".lfs" / other.sha256[:2] / other.sha256)
+    with pytest.raises(FileRefused):
+        await chunks_of(as_bytes(files.read(other, 0)))
+
+
+@pytest.mark.usefixtures("small_steps", "fully_checked")
+async def test_a_read_that_saw_wrong_bytes_fails_even_if_the_file_is_intact_afterwards(
+    files: DiskFiles, tmp_path: Path
+) -> None:
+    await put(files)
+    damage(tmp_path, bytes(8) + LOGO[8:])
+    pieces = as_bytes(files.read(FILE, 0))
+    await anext(pieces)
+    with next(tmp_path.glob(".lfs/??/*")).open("r+b") as stored:
+        stored.write(LOGO[:8])
+    with pytest.raises(DiskRefused):
+        await chunks_of(pieces)
+    assert await read(files) == LOGO
 
 
 async def test_a_file_is_not_deleted_if_a_concurrent_vote_uses_it(files: DiskFiles) -> None:
