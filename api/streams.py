@@ -3,7 +3,21 @@
 from collections.abc import AsyncIterator
 
 from fastapi import Response
-from starlette.types import Receive, Scope, Send
+from starlette.types import Message, Receive, Scope, Send
+
+from node.ports.stored import Stored
+
+ZERO_COPY = "http.response.zerocopysend"
+"""ASGI's extension for sending part of a file. The HTTP server offers it. That server also takes
+pieces of any size, and itself drops a client that stalls."""
+
+
+def body_message(piece: bytes | Stored) -> Message:
+    """Returns the ASGI message for a piece that does not end its response."""
+    if isinstance(piece, Stored):
+        file = {"file": piece.file, "offset": piece.at, "count": piece.size}
+        return {"type": ZERO_COPY, **file, "more_body": True}
+    return {"type": "http.response.body", "body": piece, "more_body": True}
 
 
 class ByteStream(Response):
@@ -11,7 +25,9 @@ class ByteStream(Response):
     disconnect, in a second task per response. That is not needed here, because the socket reports a
     disconnect."""
 
-    def __init__(self, chunks: AsyncIterator[bytes], status: int, content_type: str) -> None:
+    def __init__(
+        self, chunks: AsyncIterator[bytes | Stored], status: int, content_type: str
+    ) -> None:
         super().__init__(status_code=status, media_type=content_type)
         del self.headers["content-length"]
         self._chunks = chunks
@@ -26,7 +42,7 @@ class ByteStream(Response):
                 }
             )
             async for chunk in self._chunks:
-                await send({"type": "http.response.body", "body": chunk, "more_body": True})
+                await send(body_message(chunk))
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         finally:
             close = getattr(self._chunks, "aclose", None)

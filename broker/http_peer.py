@@ -40,6 +40,7 @@ CONNECTIONS = {
     PROBES: 16,
 }
 """The size of each pool."""
+_DOWNLOADS = ("download", "download-file")
 _POOLS = {
     "stage": "bulk",
     "history": "bulk",
@@ -227,7 +228,9 @@ class HttpPeer:
         if pool not in self._sessions:  # aiohttp must be built inside the loop that it works on
             idle_s = None if pool == PROBES else IDLE_S
             self._sessions[pool] = aiohttp.ClientSession(
-                connector=self._dialer.pool(limit=CONNECTIONS[pool], idle_s=idle_s),
+                connector=self._dialer.pool(
+                    limit=CONNECTIONS[pool], idle_s=idle_s, bulk=pool in _DOWNLOADS
+                ),
                 headers={"Content-Type": "application/json"},
                 skip_auto_headers=("Accept-Encoding",),
                 auto_decompress=False,

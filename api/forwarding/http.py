@@ -403,7 +403,8 @@ class _Relay:
     async def _relay(self, request: Outgoing) -> None:
         async with self._upstream.exchange(request) as response:
             await self._start(response.status, self._headers(response))
-            async for piece in response.content.iter_any():
+            # The other iterators copy to join chunks.
+            async for piece, _ in response.content.iter_chunks():
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
             # Finish now: once the client has read Content-Length bytes, it sends its next request.
             if self._body.ended:

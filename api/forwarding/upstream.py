@@ -207,7 +207,7 @@ class Upstream:
         if fresh in self._sessions:
             return self._sessions[fresh]
         self._sessions[fresh] = aiohttp.ClientSession(
-            connector=self._dialer.pool(limit=0, idle_s=None if fresh else IDLE_S),
+            connector=self._dialer.pool(limit=0, idle_s=None if fresh else IDLE_S, bulk=True),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),

@@ -114,13 +114,13 @@ class ClientTransport(asyncio.Transport):
         """Whether a close or write deadline has passed, so that the caller should ``abort``."""
         if self._close_by is not None:
             return now >= self._close_by
-        if self._stalled_since is None or now - self._stalled_since < self._limits.write_stall_s:
+        if self._stalled_since is None:
             return False
         waiting = self._inner.get_write_buffer_size()
-        taken = self._stalled_bytes - waiting
-        self._stalled_bytes = waiting
-        self._stalled_since = now
-        return taken < self._limits.write_bytes_min
+        if self._stalled_bytes - waiting >= self._limits.write_bytes_min:
+            self._stalled_bytes = waiting
+            self._stalled_since = now
+        return now - self._stalled_since >= self._limits.write_stall_s
 
     # ------------------------------------------------------------ passed through
 

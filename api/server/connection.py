@@ -15,6 +15,9 @@ before the previous one is answered is dropped, and the connection closes after 
 
 Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by
 ``server``), not by request timers.
+
+A large body moves in a transfer thread (``node.common.bulk``). Its framing and its deadlines stay
+here.
 """
 
 import asyncio
@@ -22,13 +25,12 @@ import os
 import socket
 from collections import Counter
 from collections.abc import Iterable
-from contextlib import suppress
 from enum import Enum
-from typing import IO, Any
+from typing import Any
 
 import httptools
 from uvicorn.config import Config as UvicornConfig
-from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol
+from uvicorn.protocols.http.httptools_impl import HttpToolsProtocol, RequestResponseCycle
 from uvicorn.server import ServerState
 
 from api.problems import problem, raw_answer
@@ -36,15 +38,12 @@ from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
+from api.streams import ZERO_COPY
+from node.common.bulk.layer import LARGE_BYTES, BulkLayer
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
-
-PLUG_BYTES = 16 * 1024
-"""Between two sendfile calls, this many bytes are sent with an ordinary write, so that asyncio's
-flow control applies."""
-TLS_PLUG_BYTES = 128 * 1024
-"""The size of each write over TLS, where the whole file is sent with ordinary writes."""
+from node.ports.stored import Stored
 
 UNSENT_BYTES = 64 * 1024
 """Limits the unsent data in a socket's kernel buffer. By default, the kernel buffers up to 4 MB,
@@ -99,9 +98,6 @@ class Connections:
         They do not count toward the limit."""
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
-        self.sending = asyncio.Lock()
-        """Keeps concurrent downloads from starving other tasks. Before a download sends a piece, it
-        holds this lock for one iteration of the event loop."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -180,6 +176,7 @@ class Connection(HttpToolsProtocol):
         self._head_bytes = 0
         self._wire_bytes = 0
         self._body_bytes = 0
+        self._answer_bytes = 0
         self._window_bytes = 0
         self._waited_s = 0.0
         self._waiting_since: float | None = None
@@ -191,17 +188,15 @@ class Connection(HttpToolsProtocol):
 
     # ------------------------------------------------------------ the socket's events
 
-    def connection_made(self, transport: asyncio.Transport) -> None:  # type: ignore[override]
+    def connection_made(self, transport: BulkLayer) -> None:  # type: ignore[override]
         # asyncio sets this option only on sockets created with IPPROTO_TCP, which
         # socket.create_server omits. Without it, every response that takes two writes waits 40 ms
         # for the client's delayed acknowledgement.
         connected = transport.get_extra_info("socket")
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         connected.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES)
-        # The transport counts as writable only when its buffer is empty.
-        transport.set_write_buffer_limits(high=0)
 
-        self._encrypted = transport.get_extra_info("sslcontext") is not None
+        self._bulk = transport
         super().connection_made(ClientTransport(transport, self.loop, self._limits))
         if self.client is not None:  # a socket that was reset at once has no address
             self.set_client(str(parse_address(self.client[0])))
@@ -325,9 +320,9 @@ class Connection(HttpToolsProtocol):
             raise self._refusing("bad-framing", flaw)
         if self.proxy is not None:
             self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0
-        if self._encrypted:
-            is_mutual = self.transport.get_extra_info("mutual_tls")
-            self.scope["extensions"] = {"mutual_tls": {}} if is_mutual else {}
+        self.scope["extensions"] = {ZERO_COPY: {}}
+        if self.transport.get_extra_info("mutual_tls"):
+            self.scope["extensions"]["mutual_tls"] = {}
         # This call creates the response task. The whole body may be parsed before that task starts.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
@@ -335,6 +330,8 @@ class Connection(HttpToolsProtocol):
     def on_body(self, body: bytes) -> None:
         self._body_bytes += len(body)
         self._window_bytes += len(body)
+        if self._body_bytes > LARGE_BYTES and not _is_peers_own(self.scope):
+            self._bulk.lend()
         # uvicorn copies the body into a bytearray and out again. Adding to empty ``bytes`` avoids
         # both copies, but adding to any other ``bytes`` would take quadratic time.
         cycle: Any = self.cycle
@@ -345,10 +342,12 @@ class Connection(HttpToolsProtocol):
         super().on_body(body)
 
     def on_message_complete(self) -> None:
+        self._bulk.take_back()
         self._enter(ConnectionPhase.ANSWER)
         super().on_message_complete()
 
     def on_response_complete(self) -> None:
+        self._bulk.take_back()
         if self._phase is not ConnectionPhase.ANSWER:
             # The response ended before the request body did, so the connection is closing. Discard
             # the rest of the body.
@@ -363,6 +362,7 @@ class Connection(HttpToolsProtocol):
         """Wraps the application: measures how long the application waits for the client, sends the
         response headers together with the first part of the body, and closes the connection if the
         request was not read completely."""
+        cycle = self.cycle
 
         async def watched_receive() -> Any:
             self.transport.uncork()  # the client may wait for the headers before it sends more
@@ -375,12 +375,8 @@ class Connection(HttpToolsProtocol):
                     self._waiting_since = None
 
         async def watched_send(message: Any) -> None:
-            if message["type"] == "http.response.zerocopysend":
-                await self._send_file(message["file"], message["offset"], message["count"])
-                return
             if message["type"] != "http.response.start":
-                await send(message)
-                self.transport.uncork()
+                await self._send_body(cycle, message, send)
                 return
 
             drains_client = self._connections.draining and _is_for_client(scope)
@@ -401,45 +397,57 @@ class Connection(HttpToolsProtocol):
             self.cycle.disconnected = True
             self.transport.abort()
 
-    async def _send_file(self, file: IO[bytes], at: int, size: int) -> None:
-        """Sends part of a file as one piece of a response. Aborts the response if the file is
-        closed meanwhile.
+    # ------------------------------------------------------------ sending a body
 
-        Without TLS, sendfile calls alternate with ordinary writes. sendfile fills the socket
-        directly. The ordinary write then waits for buffer space, under the usual limits."""
-        assert size, "an empty chunk would end the answer"
-        async with self._connections.sending:
-            await asyncio.sleep(0)
+    async def _send_body(self, cycle: RequestResponseCycle, message: Any, send: Any) -> None:
+        more = message.get("more_body", False)
+        piece = message.get("body", b"")
+        if message["type"] == ZERO_COPY:
+            piece = Stored(message["file"], message["offset"], message["count"])
+        self._answer_bytes += len(piece)
 
-        chunked = self.cycle.chunked_encoding
-        begun = False
-        end = at + size
-        frame = b"%x\r\n" % size if chunked else b""
-        if not chunked:
-            self.cycle.expected_content_length -= size
-        plug_bytes = TLS_PLUG_BYTES if self._encrypted else PLUG_BYTES
+        # A peer's downloads are streamed, and the replies to its messages are not.
+        is_large = self._answer_bytes > LARGE_BYTES and (more or not _is_peers_own(cycle.scope))
+        if is_large or isinstance(piece, Stored):
+            piece = await self._send_in_thread(cycle, piece)
+            message = {"type": "http.response.body", "body": piece, "more_body": more}
+        await send(message)
+        self.transport.uncork()
 
-        while at < end:
-            await self.flow.drain()
-            if self.cycle.disconnected or self.transport.is_closing():
-                return
-            if file.closed:
-                self.transport.abort()
-                return
-            if begun and not self._encrypted:
-                with suppress(OSError):  # the write below handles a full or closed socket
-                    connected = self.transport.get_extra_info("socket")
-                    at += os.sendfile(connected.fileno(), file.fileno(), at, end - at)
-            plug = os.pread(file.fileno(), min(plug_bytes, end - at), at)
-            assert plug or at == end, "the file is shorter than its declared size"
-            self.transport.write(frame + plug)
-            at += len(plug)
-            frame = b""
-            begun = True
+    async def _send_in_thread(self, cycle: RequestResponseCycle, piece: bytes | Stored) -> bytes:
+        """Sends a piece, and waits for the client. Aborts the response if the piece's file is
+        closed meanwhile. Returns the bytes that are left for uvicorn to send.
 
-        if chunked:
-            self.transport.cork()  # send the chunk's terminator together with the next write
-            self.transport.write(b"\r\n")
+        That is the last byte of a response with a length. A client that has it sends its next
+        request, so the application must be able to end the response without waiting again.
+        """
+        size = len(piece)
+        if not size or cycle.scope["method"] == "HEAD":
+            return b""
+        if isinstance(piece, Stored) and piece.file.closed:
+            self.transport.abort()
+        if cycle.disconnected or self.transport.is_closing():
+            cycle.disconnected = True
+            await asyncio.sleep(0)  # nothing else may make the application yield to other tasks
+            return b""
+        fits = cycle.chunked_encoding or size <= cycle.expected_content_length
+        if cycle.response_complete or not fits:
+            raise RuntimeError("the response has no room for this piece")
+
+        self.transport.uncork()
+        self._bulk.lend()
+        last = b""
+        if cycle.chunked_encoding:
+            self._bulk.send(b"%x\r\n" % size, piece, b"\r\n")
+        elif size < cycle.expected_content_length:
+            cycle.expected_content_length -= size
+            self._bulk.send(piece)
+        else:
+            cycle.expected_content_length = 1
+            most, last = _split_last_byte(piece)
+            self._bulk.send(most)
+        await self.flow.drain()
+        return last
 
     # ------------------------------------------------------------ refusals
 
@@ -578,6 +586,19 @@ def _accepts_html(scope: Any) -> bool:
 def _is_for_client(scope: Any) -> bool:
     path: str = scope["path"]
     return not path.startswith(_PEERS_PATH) or path.startswith(_FOR_CLIENTS)
+
+
+def _is_peers_own(scope: Any) -> bool:
+    """Whether the request may be part of a vote, which must not take turns with transfers."""
+    path: str = scope["path"]
+    return path.startswith(_PEERS_PATH) and not path.startswith(_FORWARDED)
+
+
+def _split_last_byte(piece: bytes | Stored) -> tuple[memoryview | Stored, bytes]:
+    if isinstance(piece, Stored):
+        last = os.pread(piece.file.fileno(), 1, piece.at + piece.size - 1)
+        return Stored(piece.file, piece.at, piece.size - 1), last
+    return memoryview(piece)[:-1], piece[-1:]
 
 
 def framing_flaw(method: bytes, version: str, headers: Iterable[tuple[bytes, bytes]]) -> str | None:

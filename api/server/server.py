@@ -33,6 +33,7 @@ from api.server.limits import Limits
 from api.server.proxy_protocol import HeaderLayer
 from api.server.tls import TlsLayer
 from api.server.trusted_proxies import TrustedProxies
+from node.common.bulk.layer import BulkLayer
 from node.common.platform.listeners import open_listener
 from node.common.tasks import cancel_all
 from node.config import Config
@@ -156,9 +157,9 @@ class FrontServer(uvicorn.Server):
 
     def _accept(self, **uvicorns: Any) -> asyncio.Protocol:
         connection = Connection(**uvicorns, connections=self._connections, proxies=self._proxies)
-        inner: Connection | TlsLayer = connection
+        inner: asyncio.Protocol = BulkLayer(connection)
         if self._certificate is not None:
-            inner = TlsLayer(self._certificate.context, connection, self._peers)
+            inner = TlsLayer(self._certificate.context, inner, self._peers)
         return HeaderLayer(inner, lambda: connection.proxy, connection.set_client)
 
     async def stop_when(self, event: asyncio.Event) -> None:

@@ -21,6 +21,7 @@ from aiohttp.connector import Connection
 from yarl import URL
 
 from node.common.bounded_dict import BoundedDict
+from node.common.bulk.client import BulkConnector
 from node.common.connection_watch import FIRST_S, ConnectionWatch
 from node.common.resolver import CachingConnector, Hints, refresh
 
@@ -38,9 +39,11 @@ class Dialer:
         self._doubted_at: BoundedDict[tuple[str | None, int | None], float]
         self._doubted_at = BoundedDict(SERVERS_MAX)
 
-    def pool(self, *, limit: int, idle_s: float | None) -> aiohttp.TCPConnector:
-        """A ``limit`` of 0 means none. Without ``idle_s``, no connection is reused."""
-        return _Pool(self, limit, idle_s)
+    def pool(self, *, limit: int, idle_s: float | None, bulk: bool = False) -> aiohttp.TCPConnector:
+        """A ``limit`` of 0 means none. Without ``idle_s``, no connection is reused.
+        With ``bulk``, large bodies move in transfer threads."""
+        kind = _BulkPool if bulk else _Pool
+        return kind(self, limit, idle_s)
 
     def doubt(self, url: URL, idle_since: float | None = None) -> None:
         """Retires the server's idle connections, or those that have been idle since that time.
@@ -102,3 +105,7 @@ class _Pool(CachingConnector):
 
     def _on_released(self, protocol: object) -> None:
         self._released_at[protocol] = asyncio.get_running_loop().time()
+
+
+class _BulkPool(_Pool, BulkConnector):
+    pass

@@ -2,7 +2,7 @@
 A node keeps each file once, for all repositories."""
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
-from contextlib import AbstractContextManager, aclosing, suppress
+from contextlib import AbstractAsyncContextManager, AbstractContextManager, aclosing, suppress
 from typing import Protocol
 
 from node.ports.errors import NodeError
@@ -25,8 +25,8 @@ class IncomingFile(Protocol):
 
     async def append(self, piece: bytes) -> None: ...
 
-    async def read(self, at: int) -> bytes:
-        """Reads a chunk of the bytes written so far. It may also be called after ``finish``."""
+    def piece(self, at: int, bytes_max: int) -> AbstractAsyncContextManager[bytes | Stored]:
+        """Provides some of the bytes written so far. It may also be called after ``finish``."""
         ...
 
     async def finish(self) -> None:
@@ -121,7 +121,9 @@ class Bucket(Protocol):
     async def close(self) -> None: ...
 
 
-async def truncated_on_error(pieces: AsyncGenerator[bytes, None]) -> AsyncIterator[bytes]:
+async def truncated_on_error(
+    pieces: AsyncGenerator[bytes | Stored, None],
+) -> AsyncIterator[bytes | Stored]:
     """Streams a large file, and stops silently on an error.
     The reader notices the missing bytes; other code logs damage."""
     with suppress(NodeError):

@@ -4,6 +4,7 @@ from collections.abc import AsyncIterator, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
+from node.ports.stored import Stored
 from node.protocol.messages import AnyDownload, DirectReply, DirectRequest, Message, Query
 from node.protocol.model.ids import NodeId
 
@@ -92,7 +93,7 @@ class Respondent(Protocol):
 
     async def on_download(
         self, sender: NodeId, message: AnyDownload, /
-    ) -> AsyncIterator[bytes] | None:
+    ) -> AsyncIterator[bytes | Stored] | None:
         """The requested bytes, or ``None`` if this node does not have them."""
         ...
 
@@ -140,7 +141,7 @@ class DirectAnswer:
     refusal."""
 
     status: int
-    body: bytes | AsyncIterator[bytes]
+    body: bytes | AsyncIterator[bytes | Stored]
     content_type: str = "application/json"
     retry_after_s: int | None = None
     """For a 503, the seconds after which to retry."""

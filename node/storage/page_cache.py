@@ -6,6 +6,7 @@ import os
 
 WRITE_BACK_BYTES = 4 * 1024**2
 """Write-back starts each time a growing file passes a multiple of this size."""
+LOAD_BYTES = 256 * 1024
 
 _SYNC_FILE_RANGE_WRITE = 2
 _sync_file_range = getattr(ctypes.CDLL(None), "sync_file_range", None)
@@ -20,6 +21,13 @@ def start_write_back(descriptor: int, size_before: int, size: int) -> None:
         _sync_file_range(
             descriptor, ctypes.c_int64(first), ctypes.c_int64(end - first), _SYNC_FILE_RANGE_WRITE
         )
+
+
+def load(descriptor: int, at: int, size: int) -> None:
+    """Brings these bytes into the page cache. Call it in a thread."""
+    end = at + size
+    for first in range(at, end, LOAD_BYTES):
+        os.pread(descriptor, min(LOAD_BYTES, end - first), first)
 
 
 def is_cached(descriptor: int, at: int, size: int) -> bool:

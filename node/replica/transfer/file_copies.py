@@ -327,9 +327,12 @@ async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
         return whole
 
     async for piece in pieces:
+        is_large = len(piece) >= WRITE_BYTES // 2  # to copy it would cost more than a call
+        if is_large and size:
+            yield taken()
         held.append(piece)
         size += len(piece)
-        if size >= WRITE_BYTES or len(held) >= WRITE_PIECES or clock() >= due_at:
+        if is_large or size >= WRITE_BYTES or len(held) >= WRITE_PIECES or clock() >= due_at:
             yield taken()
             size = 0
             due_at = clock() + WRITE_S

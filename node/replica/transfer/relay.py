@@ -9,13 +9,14 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection
 from contextlib import closing, suppress
 
+from node.common.bulk.piece_size import PieceSize
 from node.common.tasks import Tasks
 from node.config import Config
 from node.peers.outages import Retry
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile
 from node.ports.objects import ObjectStore
-from node.ports.stored import as_bytes
+from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.ids import NodeId, TxnId
 from node.protocol.model.lfs import LargeFile
@@ -227,27 +228,29 @@ class Relays:
 
     async def serve(
         self, peer: NodeId, question: DownloadFile
-    ) -> AsyncGenerator[bytes, None] | None:
+    ) -> AsyncGenerator[bytes | Stored, None] | None:
         """Stream an upload to a peer as it arrives.
         If there is no such upload, stream the stored file, or return ``None``."""
         relay = self._relays.get(question.upload)
         if relay is None or relay.file != question.file:
-            own = await self._files.own(question.file, question.offset)
-            return None if own is None else as_bytes(own)
+            return await self._files.own(question.file, question.offset)
         return _following(relay, peer, question.offset)
 
 
-async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes, None]:
+async def _following(relay: _Relay, peer: NodeId, at: int) -> AsyncGenerator[bytes | Stored, None]:
     """Stream an upload from offset ``at``.
     If the upload fails, the stream ends early, and the peer notices the wrong size."""
+    size = PieceSize(asyncio.get_running_loop().time)
     while at < relay.file.size_bytes:
+        bytes_max = size.next_bytes()
         await relay.until(lambda: relay.broken or relay.arriving.size_bytes > at)  # noqa: B023
         if relay.broken:
             return
-        piece = await relay.arriving.read(at)
-        if not piece:
-            return
-        yield piece
+        async with relay.arriving.piece(at, bytes_max) as piece:
+            if not piece:
+                return
+            size.given(len(piece))
+            yield piece
         at += len(piece)
         if peer in relay.sent:
             relay.sent[peer] = max(at, relay.sent[peer])

@@ -9,6 +9,7 @@ from node.membership.rejoin_source import RejoinSource
 from node.membership.vouchers import Vouchers
 from node.peers.fencing import Fence
 from node.placement.moves.incoming_copies import IncomingCopies
+from node.ports.stored import Stored
 from node.protocol.messages import (
     SUMMARY_PAGE,
     AcceptorRecords,
@@ -130,5 +131,5 @@ class PeerService:
 
     async def on_download(
         self, sender: NodeId, message: AnyDownload
-    ) -> AsyncIterator[bytes] | None:
+    ) -> AsyncIterator[bytes | Stored] | None:
         return await self.transfers.download(sender, message)

@@ -1,6 +1,7 @@
 """Fetches the packs and large files that a peer asks this node to stage, and sends those that a
 peer downloads."""
 
+import asyncio
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from hashlib import sha256
@@ -10,6 +11,7 @@ from node.maintenance.housekeeping.pack_scheduler import PackScheduler
 from node.peers.nodes import Nodes
 from node.ports.errors import StorageError
 from node.ports.large_files import truncated_on_error
+from node.ports.stored import Stored
 from node.protocol.messages import (
     AnyDownload,
     Download,
@@ -74,7 +76,9 @@ class PeerTransfers:
     async def uploads(self, prefix: str) -> UploadPage:
         return await in_bucket.named(self.config, self.storage, self.nodes, prefix)
 
-    async def download(self, sender: NodeId, message: AnyDownload) -> AsyncIterator[bytes] | None:
+    async def download(
+        self, sender: NodeId, message: AnyDownload
+    ) -> AsyncIterator[bytes | Stored] | None:
         """Stream a large file, or a pack from memory, the journal, the stage or the repository."""
         if isinstance(message, DownloadFile):
             pieces = await self.relays.serve(sender, message)
@@ -114,7 +118,9 @@ class PeerTransfers:
         try:
             async for chunk in stream:
                 old = not self.distributor.moved(sender, pack.sha256) and old
-                if old:
+                if old and len(chunk) > CHUNK_BYTES:
+                    await asyncio.to_thread(sent.update, chunk)
+                elif old:
                     sent.update(chunk)
                 yield chunk
             if old and sent.hexdigest() != (pack.index_sha256 if message.index else pack.sha256):

@@ -15,6 +15,7 @@ from heapq import nlargest
 import structlog
 
 from node.common.bounded_dict import BoundedDict
+from node.common.bulk.piece_size import PieceSize
 from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
 from node.peers.nodes import Nodes
@@ -49,7 +50,6 @@ TAGS_MAX = 1000
 BUNDLES_MAX = 64
 REMEMBERED_MAX = 4096
 WRITE_BYTES = 1024**2
-READ_BYTES = 256 * 1024
 
 log = structlog.get_logger()
 
@@ -99,10 +99,15 @@ class SpooledBundle:
         Raises ``StorageError`` on a disk error, or if the bundle is dropped during the read."""
         self._readers += 1
         try:
-            for at in range(first, end, READ_BYTES):
+            at = first
+            size = PieceSize()
+            while at < end:
                 if self._dropped:
                     raise DiskRefused("this bundle has just been withdrawn")
-                yield await self._spool.read(at, min(READ_BYTES, end - at))
+                piece = await self._spool.read(at, min(size.next_bytes(), end - at))
+                at += len(piece)
+                size.given(len(piece))
+                yield piece
         finally:
             self._readers -= 1
             self._close_if_unused()

@@ -22,6 +22,7 @@ from operator import attrgetter, itemgetter
 
 import structlog
 
+from node.common.bulk.piece_size import BYTES_MIN, PieceSize
 from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool
 from node.ports.stored import Stored
@@ -32,9 +33,9 @@ MEMORY_BYTES = 1024**2
 LEFT_BYTES = 64 * 1024
 """How much of a finished answer is kept in memory for slow readers."""
 
-READ_BYTES = 256 * 1024
-"""The size of one read from the spool.
-At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much."""
+READ_BYTES = BYTES_MIN
+"""At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much. A fast reader gets larger pieces,
+but no more time for them, so that a stall is noticed as soon."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
@@ -97,6 +98,8 @@ class SharedAnswer:
         self._pieces: list[tuple[int, bytes]] = []
         """The (offset, piece) pairs in memory, contiguous up to ``_end``."""
         self._end = 0
+        self._storing = False
+        """Whether readers should wait for the spool, from which a piece takes no memory."""
         self._moved = asyncio.Event()
         self._read_on = asyncio.Event()
 
@@ -124,7 +127,7 @@ class SharedAnswer:
         spooled or read. The callback ``may_store`` checks for room in the spool. The callback
         ``held_up`` runs repeatedly while git waits for readers."""
         async for piece in pieces:
-            self._first = self._first or piece
+            self._first = self._first or piece[:READ_BYTES]
             self._pieces.append((self._end, piece))
             self._end += len(piece)
             self._notify()
@@ -163,11 +166,15 @@ class SharedAnswer:
 
     async def _store(self) -> bool:
         """Returns false if the disk refuses the data, which then stays in memory."""
+        self._storing = not self.ended
         try:
             await self._spool.append(b"".join(piece for _, piece in self._pieces))
         except DiskRefused as error:
             log.warning("fetch not stored", reason=str(error))
             return False
+        finally:
+            self._storing = False
+            self._notify()
         self.stored = self._end
         self._pieces.clear()
         return True
@@ -215,7 +222,7 @@ class SharedAnswer:
 
     # ------------------------------------------------------------ reading it
 
-    async def read(self, at: int) -> bytes | Stored | Waiting:
+    async def read(self, at: int, bytes_max: int) -> bytes | Stored | Waiting:
         """Return the data that follows the first ``at`` bytes, or an empty piece at the end."""
         while True:
             if self._failure is not None:
@@ -223,11 +230,11 @@ class SharedAnswer:
             if at == 0 and self._first:
                 return self._first
             if at < self.stored:
-                return await self._spool.read(at, min(READ_BYTES, self.stored - at))
-            if at < self._end:
+                return await self._spool.read(at, min(bytes_max, self.stored - at))
+            if at < self._end and not self._storing:
                 index = bisect_right(self._pieces, at, key=itemgetter(0)) - 1
                 offset, piece = self._pieces[index]
-                return piece[at - offset :]
+                return piece[at - offset : at - offset + bytes_max]
             if self.ended:
                 return b""
             try:
@@ -271,6 +278,7 @@ class AnswerReader:
         self._behind_s = 0.0
         """How far the reader was behind the required pace when it requested the last piece."""
         self._piece_bytes = 0
+        self._size = PieceSize(clock.now)
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
         """A decaying sum of the bytes read, in which recent reads count most."""
         self._held_since: float | None = clock.now()
@@ -288,7 +296,7 @@ class AnswerReader:
         self._behind_s = self.behind_s
         self._lately_bytes = self.bytes_per_s * LATELY_S
         self._held_since = None
-        piece = await self._answer.read(self.at)
+        piece = await self._answer.read(self.at, self._size.next_bytes())
         self._held_since = self._clock.now()
         if isinstance(piece, Waiting):
             return piece
@@ -296,7 +304,8 @@ class AnswerReader:
         if not piece:
             raise StopAsyncIteration
         self.at += len(piece)
-        self._piece_bytes = len(piece)
+        self._size.given(len(piece))
+        self._piece_bytes = min(len(piece), READ_BYTES)
         self._lately_bytes += len(piece)
         self._answer.reader_advanced()
         return piece

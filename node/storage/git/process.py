@@ -5,7 +5,8 @@ This file defines everything that a git process may see. It gets an empty home, 
 node's ``GIT_*`` variables, system or user configuration, replace objects, grafts or shallow files.
 Its limits (memory, CPU, no core file) are set with ``prlimit`` right after the spawn, before it
 gets input. ``preexec_fn`` would rule out vfork (2.5 ms per spawn instead of 1.7) and is unsafe with
-threads. The spawn runs in a worker thread, and the event loop owns the pipes.
+threads. The spawn runs in a worker thread, and the event loop owns the pipes. A long input or
+output moves in a transfer thread.
 
 The memory limit is ``RLIMIT_DATA``. It covers everything that a process allocates (including
 ``mmap`` since Linux 4.7), but not mapped files. git maps whole packs, whose pages the kernel can
@@ -17,7 +18,6 @@ and reaps it, even if it is cancelled.
 """
 
 import asyncio
-import fcntl
 import os
 import re
 import resource
@@ -28,16 +28,19 @@ import tempfile
 import time
 from collections import defaultdict
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
+from node.common.bulk.layer import LARGE_BYTES
+from node.common.bulk.pipes import BulkPipe
 from node.common.counts import Histogram
 from node.common.platform.capacity import machine_bytes
 from node.ports.errors import ShortOfMemory, UnsupportedEnvironment
 from node.protocol.model.object_format import ObjectFormat
+from node.storage.errors import refusal
 from node.storage.git.memory import MemoryWatch
 from node.storage.threads import Threads, wait_shielded
 
@@ -45,13 +48,6 @@ P = ParamSpec("P")
 
 READ_BYTES = 64 * 1024
 """The size of one read from a pipe. It equals a pipe's usual capacity."""
-
-WIDE_PIPE_BYTES = 512 * 1024
-WIDE_READ_BYTES = 256 * 1024
-"""The most that asyncio reads from a pipe at once."""
-GATHER_S = 0.001
-"""How long a long output may gather in its pipe. git writes a pack in pieces of 8 KiB, and to
-forward each on its own took more CPU time than git needs to make the pack."""
 
 STDERR_BYTES_MAX = 16 * 1024
 END_GRACE_S = 2.0
@@ -367,6 +363,8 @@ class GitProcess:
         self._stdin = stdin
         self._out = out
         self._reader = reader
+        self._fed_bytes = 0
+        self._long_input: BulkPipe | None = None
 
     @classmethod
     async def connect(cls, spawned: Spawned, threads: Threads) -> "GitProcess":
@@ -390,11 +388,22 @@ class GitProcess:
     async def feed(self, chunk: bytes) -> bool:
         """Writes the chunk and waits until the pipe has room.
         Returns false if git has stopped reading."""
-        if self._stdin.transport.is_closing():
+        transport = self._stdin.transport
+        if transport.is_closing():
             return False
-        self._stdin.write(chunk)
+        self._fed_bytes += len(chunk)
+        is_long = self._fed_bytes > LARGE_BYTES
+        if is_long and self._long_input is None and not transport.get_write_buffer_size():
+            with suppress(OSError):  # the event loop can go on writing
+                self._long_input = BulkPipe(transport.get_extra_info("pipe").fileno())
         try:
-            await self._stdin.drain()
+            if self._long_input is None:
+                if is_long:
+                    transport.set_write_buffer_limits(high=0)  # drain all, for the handover
+                self._stdin.write(chunk)
+                await self._stdin.drain()
+            else:
+                await self._long_input.write(chunk)
         except (BrokenPipeError, ConnectionResetError):
             return False
         return True
@@ -402,6 +411,8 @@ class GitProcess:
     def end_input(self) -> None:
         """Closes git's input once any buffered input has been written."""
         self._stdin.close()
+        if self._long_input is not None:
+            self._long_input.close()
 
     async def read(self) -> bytes:
         """Returns the next chunk of output, or empty bytes at the end."""
@@ -409,21 +420,19 @@ class GitProcess:
 
     async def rest(self) -> AsyncGenerator[bytes, None]:
         """Yields the rest of a long output, in as few chunks as possible."""
-        gathers = self._widen_pipe()
-        while piece := await self._reader.read(WIDE_READ_BYTES):
-            if gathers and len(piece) < WIDE_READ_BYTES:
-                self._out.pause_reading()
-                await asyncio.sleep(GATHER_S)
-                self._out.resume_reading()
-            yield piece
-
-    def _widen_pipe(self) -> bool:
-        """Fails if the pipe is closed already, or if this user's pipes are too large in total."""
+        if self._out.is_closing():
+            while piece := await self.read():
+                yield piece
+            return
         try:
-            fcntl.fcntl(self._out.get_extra_info("pipe"), fcntl.F_SETPIPE_SZ, WIDE_PIPE_BYTES)
-        except (OSError, ValueError):
-            return False
-        return True
+            with closing(BulkPipe(self._out.get_extra_info("pipe").fileno())) as pipe:
+                self._out.close()
+                while piece := await self.read():  # the event loop has read these already
+                    yield piece
+                while piece := await pipe.read():
+                    yield piece
+        except OSError as error:
+            raise refusal(error) from error
 
     @property
     def running(self) -> bool:
@@ -443,6 +452,8 @@ class GitProcess:
         # again is an error.
         if not transport.is_closing() or transport.get_write_buffer_size():
             transport.abort()
+        if self._long_input is not None:
+            self._long_input.close()
         self._out.close()
 
     async def __aenter__(self) -> "GitProcess":

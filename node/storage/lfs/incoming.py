@@ -3,12 +3,14 @@ Each transfer has its own temporary file, so transfers cannot corrupt each other
 
 import asyncio
 import os
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
+from typing import IO
 
 from node.ports.errors import DiskFull, FileRefused
 from node.ports.large_files import SYNC_BYTES
+from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync, write_all
 from node.storage.lfs.checksums import Check, write_note
@@ -17,7 +19,7 @@ from node.storage.threads import Threads
 
 PIECE_BYTES = 256 * 1024
 RELAYED_BYTES = 512 * 1024
-"""How much of an arriving file is read at a time, to be sent to a peer."""
+"""How much of an arriving file is read at a time for a peer, if it is not in the page cache."""
 
 
 class DiskIncomingFile:
@@ -69,15 +71,27 @@ class DiskIncomingFile:
             self._descriptor = os.open(self._part, flags, 0o444)
         return self._descriptor
 
-    async def read(self, at: int) -> bytes:
-        """Bytes that were just written are normally in the page cache, and copying them costs less
-        than using a thread."""
-        size = min(RELAYED_BYTES, self.size_bytes - at)
+    @asynccontextmanager
+    async def piece(self, at: int, bytes_max: int) -> AsyncIterator[bytes | Stored]:
+        """Bytes that were just written are normally in the page cache, and are sent from there."""
         await asyncio.sleep(0)  # a reader that is far behind must not keep other tasks waiting
+        size = min(bytes_max, self.size_bytes - at)
+        file = self._if_cached(at, size)
+        if file is None:
+            yield await self._threads.run(self._read, at, min(size, RELAYED_BYTES))
+            return
+        with file:
+            if size < PIECE_BYTES:  # not worth a transfer thread
+                yield os.pread(file.fileno(), size, at)
+            else:
+                yield Stored(file, at, size)
+
+    def _if_cached(self, at: int, size: int) -> IO[bytes] | None:
+        """Opens a second descriptor, because ``close`` may be called at any time."""
         if self._descriptor is not None and is_cached(self._descriptor, at, size):
-            with suppress(OSError):  # the thread reports the error
-                return os.pread(self._descriptor, size, at)
-        return await self._threads.run(self._read, at, size)
+            with suppress(OSError):
+                return open(os.dup(self._descriptor), "rb", buffering=0)
+        return None
 
     def _read(self, at: int, size: int) -> bytes:
         """Reopens the file, because ``close`` may be called at any time."""

@@ -11,6 +11,7 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import IO
 
+from node.common.bulk.piece_size import PieceSize
 from node.ports.errors import DiskRefused, FileRefused
 from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
@@ -22,9 +23,6 @@ from node.storage.threads import Threads, wait_shielded
 DAMAGED = ".damaged"
 STEP_BYTES = 4 * 1024**2
 """How much one call into a thread reads. The thread is at most two steps ahead of the caller."""
-STORED_BYTES = 512 * 1024
-"""The size of a ``Stored`` piece.
-It is small, so that the piece is still in the page cache when a slow client takes it."""
 
 _DAMAGE = "this node's copy of the file is damaged"
 
@@ -37,6 +35,8 @@ class OutgoingFile:
         self._file = file
         self._threads = threads
         self._read_to = offset
+        self._piece_size = PieceSize()
+        """A slow client gets small pieces, which are still in the page cache when it takes them."""
         self._check: Check | None = None
         self._opened: IO[bytes] | None = None
 
@@ -55,6 +55,7 @@ class OutgoingFile:
                 while at < end:
                     piece = content or await self._piece(at, end - at)
                     at += len(piece)
+                    self._piece_size.given(len(piece))
                     yield piece
         except FileRefused:
             # Only now, because a caller that has left would not replace the file.
@@ -86,12 +87,12 @@ class OutgoingFile:
             await self._threads.finish(self._read_step, first, check)
         return check
 
-    async def _piece(self, at: int, left: int) -> bytes | Stored:
+    async def _piece(self, at: int, left: int) -> Stored:
         assert self._opened is not None
-        size = min(STORED_BYTES, left)
-        if is_cached(self._opened.fileno(), at, size):
-            return Stored(self._opened, at, size)
-        return await self._threads.finish(self._read, at, min(PIECE_BYTES, left))
+        size = min(self._piece_size.next_bytes(), left)
+        if not is_cached(self._opened.fileno(), at, size):
+            await self._threads.finish(self._load, at, at + size)
+        return Stored(self._opened, at, size)
 
     # ------------------------------------------------------------ in a thread
 
@@ -113,6 +114,10 @@ class OutgoingFile:
             if check is not None:
                 check.update(piece)
         return end, piece
+
+    def _load(self, at: int, end: int) -> None:
+        while at < end:
+            at += len(self._read(at, min(PIECE_BYTES, end - at)))
 
     def _note(self, checksum: bytes) -> None:
         write_note(self._descriptor(), checksum)

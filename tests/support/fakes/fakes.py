@@ -47,6 +47,7 @@ from node.ports.errors import (
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
+from node.ports.stored import as_bytes
 from node.ports.transport import Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
     TINY_PACK_BYTES_MAX,
@@ -371,7 +372,7 @@ class FakePeers:
         left = message.size_bytes - message.offset
         if chunks is None:
             raise NotOnPeer(f"{message.name} is not at {to}")
-        async for chunk in chunks:
+        async for chunk in as_bytes(piece async for piece in chunks):
             try:
                 async with asyncio.timeout(stall_s):
                     await self._network.carry(to, self._me, message, chunk)

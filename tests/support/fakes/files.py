@@ -3,7 +3,7 @@
 import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import asynccontextmanager, contextmanager
 from hashlib import sha256
 
 from node.ports.errors import FileRefused
@@ -98,8 +98,9 @@ class _IncomingFile:
         self._content += piece
         self._files.written_bytes += len(piece)
 
-    async def read(self, at: int) -> bytes:
-        return bytes(self._content[at : at + PIECE_BYTES])
+    @asynccontextmanager
+    async def piece(self, at: int, bytes_max: int) -> AsyncGenerator[bytes, None]:
+        yield bytes(self._content[at : at + min(bytes_max, PIECE_BYTES)])
 
     async def finish(self) -> None:
         if sha256(self._content).hexdigest() != self._file.sha256:

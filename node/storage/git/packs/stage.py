@@ -64,6 +64,7 @@ this time to download a pack (see ``node.replica.transfer.distribute``)."""
 UNPROPOSED_S = 600.0
 """How long to keep partial downloads, and packs that no client awaits. They must expire soon after
 a garbage collection (K3)."""
+WRITE_CHUNKS = 1024
 WRITE_BYTES = 1024**2
 """Downloads are written in pieces of this size, each with one call to a thread."""
 
@@ -470,16 +471,18 @@ class DiskStage:
             return
 
         chunks = read(offset)
-        held = bytearray()
+        held: list[bytes] = []
+        received = offset
         try:
             async for chunk in chunks:
-                held += chunk
-                if offset + len(held) > size:
+                held.append(chunk)
+                received += len(chunk)
+                if received > size:
                     raise PackRefused(f"received more than {size} bytes")
-                if len(held) >= WRITE_BYTES:
+                if received - offset >= WRITE_BYTES or len(held) >= WRITE_CHUNKS:
                     offset += await self._append(part, held)
         finally:
-            if held and offset + len(held) <= size:
+            if held and received <= size:
                 offset += await self._append(part, held)
             close = getattr(chunks, "aclose", None)
             if close is not None:
@@ -487,12 +490,12 @@ class DiskStage:
         if offset != size:
             raise PackRefused(f"received only {offset} of {size} bytes")
 
-    async def _append(self, part: Path, held: bytearray) -> int:
+    async def _append(self, part: Path, held: list[bytes]) -> int:
         """Appends the received bytes to the partial file, where the next attempt can resume."""
-        piece = bytes(held)
+        chunks = held.copy()
         held.clear()
-        await self._threads.finish(_append, part, piece)
-        return len(piece)
+        await self._threads.finish(lambda: _append(part, b"".join(chunks)))
+        return sum(map(len, chunks))
 
     def _accept(self, pack: PackRef, part: Path, index_part: Path) -> None:
         try:

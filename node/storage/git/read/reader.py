@@ -7,6 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
+from node.common.bulk.piece_size import PieceSize
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
@@ -20,7 +21,7 @@ from node.storage.git.receive.ancestry import descends
 from node.storage.git.repositories import Repositories
 from node.storage.threads import Threads
 
-READ_BYTES = 256 * 1024
+READ_BYTES_MAX = 1024**2
 
 
 class DiskReader:
@@ -131,6 +132,7 @@ class _Reading:
     def __init__(self, file: IO[bytes], threads: Threads) -> None:
         self._file = file
         self._threads = threads
+        self._size = PieceSize()
 
     def __aiter__(self) -> "_Reading":
         return self
@@ -138,7 +140,9 @@ class _Reading:
     async def __anext__(self) -> bytes:
         chunk = b""
         if not self._file.closed:
-            chunk = await self._threads.finish(self._file.read, READ_BYTES)
+            size = min(self._size.next_bytes(), READ_BYTES_MAX)
+            chunk = await self._threads.finish(self._file.read, size)
+            self._size.given(len(chunk))
         if not chunk:
             self._file.close()
             raise StopAsyncIteration

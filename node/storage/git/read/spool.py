@@ -1,8 +1,7 @@
 """Buffers bytes for several independent readers in an unnamed file, which leaves nothing behind
 after a crash.
 
-The bytes are usually still in the page cache, and the event loop can send them directly. Otherwise
-a thread reads them.
+The bytes are sent from the page cache. If they have left it, a thread reads them first.
 """
 
 import os
@@ -12,7 +11,7 @@ from typing import IO
 
 from node.ports.stored import Stored
 from node.storage.files import write_all
-from node.storage.page_cache import is_cached
+from node.storage.page_cache import LOAD_BYTES, is_cached, load
 from node.storage.threads import Threads
 
 
@@ -37,9 +36,12 @@ class DiskSpool:
         """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is
         not closed too early."""
         assert self._file is not None, "nothing was appended"
-        if is_cached(self._file.fileno(), at, size):
-            return Stored(self._file, at, size)
-        return await self._threads.finish(os.pread, self._file.fileno(), size, at)
+        file = self._file
+        if not is_cached(file.fileno(), at, size):
+            if size <= LOAD_BYTES:
+                return await self._threads.finish(os.pread, file.fileno(), size, at)
+            await self._threads.finish(load, file.fileno(), at, size)
+        return Stored(file, at, size)
 
     def close(self) -> None:
         if self._file is not None:

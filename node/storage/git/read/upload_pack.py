@@ -5,7 +5,7 @@ The request is written while the answer is read, so neither can block the other.
 with the first read. It and its child are terminated when the iterator is closed or exhausted.
 
 The beginning of the answer is held back, because git usually hits any damage early, and the failure
-can then be hidden from the client. After that, all output is forwarded within a millisecond,
+can then be hidden from the client. After that, all output is forwarded within 50 ms,
 including git's keep-alives.
 """
 

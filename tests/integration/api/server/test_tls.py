@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from api.server import tls
 from api.server.tls import TlsLayer
+from node.common.bulk import tls
 from node.crypto.tls import POLL_S, ServerCertificate
 from tests.support.in_process.front_end import QUICK, Client, serving
 from tests.support.values.certificates import certify

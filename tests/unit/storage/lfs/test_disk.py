@@ -32,8 +32,9 @@ def files(tmp_path: Path) -> Iterator[DiskFiles]:
 @pytest.fixture(params=["cached", "evicted"])
 def small_steps(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
     """The file is read in three steps of several pieces, which are in the page cache or are not."""
-    for name, size in (("STEP_BYTES", 250_000), ("STORED_BYTES", 70_000), ("PIECE_BYTES", 30_000)):
+    for name, size in (("STEP_BYTES", 250_000), ("PIECE_BYTES", 30_000)):
         monkeypatch.setattr(outgoing, name, size)
+    monkeypatch.setattr("node.common.bulk.piece_size.BYTES_MIN", 70_000)
     for module in (incoming, outgoing):
         monkeypatch.setattr(module, "is_cached", lambda *_: request.param == "cached")
 
@@ -65,6 +66,13 @@ async def put(files: DiskFiles, content: bytes = LOGO) -> None:
         for at in range(0, len(content), 100_000):
             await coming.append(content[at : at + 100_000])
         await coming.finish()
+
+
+async def relayed(coming: incoming.DiskIncomingFile, at: int) -> bytes:
+    async with coming.piece(at, len(LOGO)) as piece:
+        if isinstance(piece, bytes):
+            return piece
+        return os.pread(piece.file.fileno(), piece.size, piece.at)
 
 
 async def read(files: DiskFiles, offset: int = 0) -> bytes:
@@ -265,11 +273,11 @@ async def test_a_reader_that_stalls_and_leaves_costs_two_steps_and_keeps_no_file
 async def test_an_arriving_file_can_be_read_before_and_after_it_is_closed(files: DiskFiles) -> None:
     with closing(await files.begin(FILE)) as coming:
         await coming.append(LOGO[:1000])
-        assert await coming.read(10) == LOGO[10:1000]
+        assert await relayed(coming, 10) == LOGO[10:1000]
         await coming.append(LOGO[1000:])
         await coming.finish()
-        assert await coming.read(500_000) == LOGO[500_000:]
-    assert await coming.read(500_000) == LOGO[500_000:]
+        assert await relayed(coming, 500_000) == LOGO[500_000:]
+    assert await relayed(coming, 500_000) == LOGO[500_000:]
 
 
 async def test_write_back_starts_once_for_each_range_while_a_file_arrives(

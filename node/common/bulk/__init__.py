@@ -1,0 +1,1 @@
+"""Moves large bodies in transfer threads, so that the event loop only decides about them."""

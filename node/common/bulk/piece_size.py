@@ -1,0 +1,35 @@
+"""Chooses the size of a stream's pieces by the speed of its reader.
+
+Each piece costs the event loop the same, so a fast reader gets large ones. But the source sees
+progress only between pieces, so a slow reader gets small ones.
+"""
+
+from collections.abc import Callable
+from time import monotonic
+
+BYTES_MIN = 256 * 1024
+BYTES_MAX = 4 * 1024**2
+PIECE_S = 0.25
+"""The time that a reader should need for a piece."""
+GROWTH = 4
+"""A piece is at most the bytes so far divided by this, as buffers make any reader fast at first."""
+
+
+class PieceSize:
+    def __init__(self, now: Callable[[], float] = monotonic) -> None:
+        self._now = now
+        self._given_at = now()
+        self._last_bytes = 0
+        self._total_bytes = 0
+
+    def next_bytes(self) -> int:
+        """Returns the limit for the next piece. Call it as soon as the reader asks for one."""
+        took_s = self._now() - self._given_at
+        at_its_pace = int(self._last_bytes * PIECE_S / took_s) if took_s else BYTES_MAX
+        return max(BYTES_MIN, min(at_its_pace, self._total_bytes // GROWTH, BYTES_MAX))
+
+    def given(self, size: int) -> None:
+        """Records that the reader gets a piece now."""
+        self._given_at = self._now()
+        self._last_bytes = size
+        self._total_bytes += size
