@@ -21,7 +21,7 @@ from api.rest.parameters import HistoryLimit, Name, Since, only
 from api.streams import ByteStream
 from node.facade import Service
 from node.ports.large_files import truncated_on_error
-from node.ports.stored import as_bytes
+from node.ports.stored import Stored
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
@@ -134,7 +134,7 @@ class SnapshotRoutes:
                 "no-such-path",
                 "The file no longer exists in the repository: take a newer snapshot.",
             )
-        chunks = as_bytes(self._service.files.download(listed.file, 0))
+        chunks = self._service.files.download(listed.file, 0)
         return _stream(truncated_on_error(chunks), "application/octet-stream")
 
 
@@ -171,7 +171,7 @@ def _json(value: object) -> Response:
     return Response(msgspec.json.encode(value), headers=NO_STORE, media_type="application/json")
 
 
-def _stream(chunks: AsyncIterator[bytes], content_type: str) -> Response:
+def _stream(chunks: AsyncIterator[bytes | Stored], content_type: str) -> Response:
     response = ByteStream(chunks, 200, content_type)
     response.headers.update(NO_STORE)
     return response

@@ -1,6 +1,7 @@
 """Serves large files.
 An upload is a change, like a push: its bytes go to a quorum or a bucket before the vote."""
 
+import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection, Mapping, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
@@ -20,7 +21,7 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
-from node.replica.transfer.file_copies import FileCopies
+from node.replica.transfer.file_copies import FileCopies, gathered
 from node.replica.transfer.relay import NoQuorum, Relays
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
@@ -264,12 +265,12 @@ class LargeFileService:
             if refusal:
                 raise refusal
             with closing(self._storage.store.spool()) as spool:
-                async for piece in pieces:
+                async for piece in gathered(pieces):
                     if self._storage.store.free_bytes() < self._env.config.free_bytes_min:
                         raise DiskFull(
                             "disk full: this node has no room for the file; tell an admin"
                         )
-                    checksum.update(piece)
+                    await asyncio.to_thread(checksum.update, piece)
                     await spool.append(piece)
                 file = LargeFile(Digest(checksum.hexdigest()), size_bytes)
                 return await self.upload(
