@@ -8,8 +8,7 @@ from starlette.types import Message, Receive, Scope, Send
 from node.ports.stored import Stored
 
 ZERO_COPY = "http.response.zerocopysend"
-"""ASGI's extension for sending part of a file. The HTTP server offers it. That server also takes
-pieces of any size, and itself drops a client that stalls."""
+"""ASGI's extension for sending part of a file."""
 
 
 def body_message(piece: bytes | Stored) -> Message:

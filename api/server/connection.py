@@ -39,7 +39,7 @@ from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
 from api.streams import ZERO_COPY
-from node.common.bulk.layer import LARGE_BYTES, BulkLayer
+from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
@@ -173,6 +173,7 @@ class Connection(HttpToolsProtocol):
     def _begin(self) -> None:
         """Resets the per-request limits and counters."""
         self._limits = self._connections.limits
+        self._chunks: list[bytes] = []
         self._head_bytes = 0
         self._wire_bytes = 0
         self._body_bytes = 0
@@ -272,6 +273,7 @@ class Connection(HttpToolsProtocol):
             data = data[room:]
             self._head_bytes += len(piece)
             self.parser.feed_data(piece)
+            self._pass_body()
             if self._phase in _BEFORE_BODY and self._head_bytes >= self._limits.header_bytes_max:
                 self._refuse(
                     "headers-too-large",
@@ -282,6 +284,7 @@ class Connection(HttpToolsProtocol):
 
         self._wire_bytes += len(data)
         self.parser.feed_data(data)
+        self._pass_body()
         wire_bytes_max = self._limits.chunk_overhead_max + 16 * self._body_bytes
         if self._phase is ConnectionPhase.BODY and self._wire_bytes > wire_bytes_max:
             self._refuse(
@@ -320,14 +323,21 @@ class Connection(HttpToolsProtocol):
             raise self._refusing("bad-framing", flaw)
         if self.proxy is not None:
             self.scope["client"] = self._proxies.client_behind(self.proxy, self.headers), 0
-        self.scope["extensions"] = {ZERO_COPY: {}}
         if self.transport.get_extra_info("mutual_tls"):
-            self.scope["extensions"]["mutual_tls"] = {}
+            self.scope["extensions"] = {"mutual_tls": {}}
         # This call creates the response task. The whole body may be parsed before that task starts.
         super().on_headers_complete()
         self._enter(ConnectionPhase.BODY)
 
     def on_body(self, body: bytes) -> None:
+        self._chunks.append(body)
+
+    def _pass_body(self) -> None:
+        """Passes the chunks that were parsed together to the application."""
+        if not self._chunks:
+            return
+        body = b"".join(self._chunks)
+        self._chunks.clear()
         self._body_bytes += len(body)
         self._window_bytes += len(body)
         if self._body_bytes > LARGE_BYTES and not _is_peers_own(self.scope):
@@ -342,6 +352,7 @@ class Connection(HttpToolsProtocol):
         super().on_body(body)
 
     def on_message_complete(self) -> None:
+        self._pass_body()
         self._bulk.take_back()
         self._enter(ConnectionPhase.ANSWER)
         super().on_message_complete()
@@ -406,9 +417,11 @@ class Connection(HttpToolsProtocol):
             piece = Stored(message["file"], message["offset"], message["count"])
         self._answer_bytes += len(piece)
 
+        is_large = self._answer_bytes > LARGE_BYTES and len(piece) > SMALL_PIECE_BYTES
         # A peer's downloads are streamed, and the replies to its messages are not.
-        is_large = self._answer_bytes > LARGE_BYTES and (more or not _is_peers_own(cycle.scope))
-        if is_large or isinstance(piece, Stored):
+        if is_large and (more or not _is_peers_own(cycle.scope)):
+            self._bulk.lend()
+        if isinstance(piece, Stored) or (more and self._bulk.lent):
             piece = await self._send_in_thread(cycle, piece)
             message = {"type": "http.response.body", "body": piece, "more_body": more}
         await send(message)

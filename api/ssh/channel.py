@@ -16,8 +16,11 @@ from api.git.budget import Share
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
+from api.streams import ZERO_COPY
+from node.common.bulk.pipes import BulkPipe
 from node.common.text.printable import printable_lines
 from node.config import Config
+from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import TxnId
 from node.protocol.model.object_format import ObjectFormat
 from node.ssh import ipc
@@ -50,6 +53,7 @@ class Channel:
         self._loop = asyncio.get_running_loop()
         self._unread = b""
         self._skipping: PktParser | None = None
+        self._long_output: BulkPipe | None = None
         self.when_gone: Callable[[], object] | None = None
         self._has_gone = asyncio.Event()
         self._loop.add_reader(exits, self._on_disconnect)
@@ -65,6 +69,7 @@ class Channel:
         After the command exits, megabytes may still be on their way to a slow client."""
         self.when_gone = None
         self._stop_polling()
+        self._end_long_output()
         self._data.close()
         with suppress(TimeoutError):
             async with asyncio.timeout(DELIVERY_S):
@@ -79,6 +84,7 @@ class Channel:
     def close(self, _: object = None) -> None:
         self._loop.remove_reader(self._exits)
         self._stop_polling()
+        self._end_long_output()
         self._data.close()
         self._exits.close()
 
@@ -191,13 +197,12 @@ class Channel:
 
     # ------------------------------------------------------------ output
 
-    async def write(self, pieces: Iterable[bytes]) -> None:
+    async def write(self, pieces: Iterable[bytes | Stored]) -> None:
         """Sends output.
         Raises ``ClientStalled`` if the client stops reading or has disconnected."""
         for piece in pieces:
             try:
-                async with asyncio.timeout(self._config.body_timeout_s):
-                    await self._loop.sock_sendall(self._data, self._without_skipped(piece))
+                await self._write(piece)
             except TimeoutError:
                 raise ClientStalled(
                     f"the client read nothing for {self._config.body_timeout_s:g} s"
@@ -205,6 +210,31 @@ class Channel:
             except ConnectionError:
                 raise ClientStalled("the client hung up") from None
             await asyncio.sleep(0)
+
+    async def _write(self, piece: bytes | Stored) -> None:
+        _require_open(piece)
+        if len(piece) > COPIED_BYTES and self._skipping is None:
+            await self._write_in_thread(piece)
+            return
+        if isinstance(piece, Stored):
+            piece = os.pread(piece.file.fileno(), piece.size, piece.at)
+        async with asyncio.timeout(self._config.body_timeout_s):
+            await self._loop.sock_sendall(self._data, self._without_skipped(piece))
+
+    async def _write_in_thread(self, piece: bytes | Stored) -> None:
+        self._long_output = self._long_output or BulkPipe(self._data.fileno())
+        try:
+            await self._long_output.write(piece, self._config.body_timeout_s)
+        except BaseException as error:
+            self._end_long_output()
+            if isinstance(error, OSError):
+                _require_open(piece)
+            raise
+
+    def _end_long_output(self) -> None:
+        if self._long_output is not None:
+            self._long_output.close()
+            self._long_output = None
 
     def skip_section(self) -> None:
         """Drops the next output up to its first flush packet, because the client has already
@@ -223,13 +253,8 @@ class Channel:
         return b""
 
     async def _send(self, log_entry: RequestLogEntry, message: Message) -> None:
-        if message["type"] == "http.response.zerocopysend":
-            if message["file"].closed:
-                raise ClientStalled(
-                    "the client read too slowly while other fetches waited for their turn"
-                )
-            piece = os.pread(message["file"].fileno(), message["count"], message["offset"])
-            await self.write([piece])
+        if message["type"] == ZERO_COPY:
+            await self.write([Stored(message["file"], message["offset"], message["count"])])
         elif message["type"] == "http.response.start":
             log_entry.answered_at = log_entry.answered_at or monotonic()
         elif message.get("body"):
@@ -252,3 +277,8 @@ class Channel:
         receive = self._pack(pack) if pack else self._gone
         send = partial(self._send, log_entry_of(scope))
         return GitExchange(scope, receive, send, self._config)
+
+
+def _require_open(piece: bytes | Stored) -> None:
+    if isinstance(piece, Stored) and piece.file.closed:
+        raise ClientStalled("the client read too slowly while other fetches waited for their turn")

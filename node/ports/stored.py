@@ -3,7 +3,7 @@ memory."""
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator, Iterator
+from collections.abc import AsyncGenerator
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import IO
@@ -25,15 +25,6 @@ class Stored:
 
     def __len__(self) -> int:
         return self.size
-
-
-def in_parts(piece: bytes | Stored) -> Iterator[bytes | Stored]:
-    """Splits a piece for a reader that copies it on the event loop."""
-    for at in range(0, len(piece), COPIED_BYTES):
-        if isinstance(piece, Stored):
-            yield Stored(piece.file, piece.at + at, min(COPIED_BYTES, piece.size - at))
-        else:
-            yield piece[at : at + COPIED_BYTES]
 
 
 async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:

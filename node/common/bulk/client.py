@@ -9,7 +9,7 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 
-from node.common.bulk.layer import LARGE_BYTES, BulkLayer
+from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
 from node.common.bulk.tls import TlsState, TlsTransport
 
 
@@ -65,7 +65,8 @@ class _CountingLayer(BulkLayer):
         super().data_received(data)
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        self._count(len(data))
+        if len(data) > SMALL_PIECE_BYTES:
+            self._count(len(data))
         super().write(data)
 
     def take_back(self) -> None:

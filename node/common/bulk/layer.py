@@ -16,7 +16,9 @@ from node.ports.stored import Stored
 
 LARGE_BYTES = 512 * 1024
 """A body is worth a transfer thread once it has exceeded this size."""
-QUEUED_BYTES_MAX = 16 * 1024
+SMALL_PIECE_BYTES = 64 * 1024
+"""To pass a piece of this size to a thread costs the event loop about as much as to write it."""
+QUEUED_BYTES_MAX = 128 * 1024
 """Above this much output for a pump, the protocol is paused."""
 
 
@@ -198,7 +200,7 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
             self._pump.write(pieces)
         self._queued_bytes += size
         has_file = any(isinstance(piece, Stored) for piece in pieces)
-        # Earlier output does not pause a single byte, with which a server ends a response.
+        # A single byte never pauses: a server ends its response with one, and must not wait then.
         if has_file or (self._queued_bytes > QUEUED_BYTES_MAX and size > 1):
             self.pause_writing()
 

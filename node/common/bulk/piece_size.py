@@ -11,13 +11,14 @@ BYTES_MIN = 256 * 1024
 BYTES_MAX = 4 * 1024**2
 PIECE_S = 0.25
 """The time that a reader should need for a piece."""
-GROWTH = 4
+GROWTH = 2
 """A piece is at most the bytes so far divided by this, as buffers make any reader fast at first."""
 
 
 class PieceSize:
-    def __init__(self, now: Callable[[], float] = monotonic) -> None:
+    def __init__(self, now: Callable[[], float] = monotonic, bytes_max: int = BYTES_MAX) -> None:
         self._now = now
+        self._bytes_max = bytes_max
         self._given_at = now()
         self._last_bytes = 0
         self._total_bytes = 0
@@ -25,8 +26,8 @@ class PieceSize:
     def next_bytes(self) -> int:
         """Returns the limit for the next piece. Call it as soon as the reader asks for one."""
         took_s = self._now() - self._given_at
-        at_its_pace = int(self._last_bytes * PIECE_S / took_s) if took_s else BYTES_MAX
-        return max(BYTES_MIN, min(at_its_pace, self._total_bytes // GROWTH, BYTES_MAX))
+        at_its_pace = int(self._last_bytes * PIECE_S / took_s) if took_s else self._bytes_max
+        return max(BYTES_MIN, min(at_its_pace, self._total_bytes // GROWTH, self._bytes_max))
 
     def given(self, size: int) -> None:
         """Records that the reader gets a piece now."""

@@ -3,9 +3,10 @@
 import asyncio
 import fcntl
 
-from node.common.bulk.pump import Pump
+from node.common.bulk.pump import Output, Pump
 
 PIPE_BYTES = 512 * 1024
+PROGRESS_BYTES = 256 * 1024
 GATHER_S = 0.05
 """How long a process's output waits for more. The end of the output does not wait."""
 REST_S = 0.001
@@ -14,8 +15,8 @@ each on its own took more CPU time than git needs to make the pack."""
 
 
 class BulkPipe:
-    """One end of a pipe. Its methods raise ``OSError``. After a cancellation, only ``close`` may be
-    called."""
+    """One direction of a pipe or a local socket. Its methods raise ``OSError``.
+    After an error or a cancellation, only ``close`` may be called."""
 
     def __init__(self, descriptor: int) -> None:
         rest_s = REST_S if _widen(descriptor) else 0.0
@@ -28,10 +29,20 @@ class BulkPipe:
         self._pump.read()
         return await self._next_event()
 
-    async def write(self, data: bytes) -> None:
-        """Returns when all of ``data`` is in the pipe."""
+    async def write(self, data: Output, stall_s: float | None = None) -> None:
+        """Returns when all of ``data`` is in the pipe. Raises ``TimeoutError`` if the process takes
+        less than ``PROGRESS_BYTES`` within ``stall_s``."""
         self._pump.write([data])
-        await self._next_event()
+        left = len(data)
+        while True:
+            try:
+                async with asyncio.timeout(stall_s):
+                    await self._next_event()
+                return
+            except TimeoutError:
+                if left - self._pump.unsent_bytes < PROGRESS_BYTES:
+                    raise
+                left = self._pump.unsent_bytes
 
     def close(self) -> None:
         self._pump.close()
@@ -55,7 +66,7 @@ class BulkPipe:
 
 
 def _widen(descriptor: int) -> bool:
-    """Fails if this user's pipes are too large in total."""
+    """Fails for a socket, and if this user's pipes are too large in total."""
     try:
         fcntl.fcntl(descriptor, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
     except OSError:

@@ -87,7 +87,7 @@ class Pump:
 
     @property
     def unsent_bytes(self) -> int:
-        """May be off by one write while the thread is at work."""
+        """May be too high by one write while the thread is at work."""
         return self._given_bytes - self._taken_bytes + len(self._unsent)
 
     def write(self, pieces: Sequence[Output]) -> None:
@@ -187,12 +187,13 @@ class Pump:
             self._advance(size)
             return size
 
-        if not self._unsent:
-            if self._output:
-                piece = self._output[0]
-                plain = piece.read() if isinstance(piece, _FileRange) else piece[:WRITE_BYTES]
-                self._tls.encrypt(plain)
-                self._advance(len(plain))
+        if not self._unsent and self._output:
+            piece = self._output[0]
+            plain = piece.read() if isinstance(piece, _FileRange) else piece[:WRITE_BYTES]
+            self._tls.encrypt(plain)
+            self._unsent = memoryview(self._tls.outgoing.read())
+            self._advance(len(plain))
+        elif not self._unsent:
             self._unsent = memoryview(self._tls.outgoing.read())
         size = os.write(self._descriptor, self._unsent)
         self._unsent = self._unsent[size:]

@@ -34,7 +34,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO, ParamSpec
 
-from node.common.bulk.layer import LARGE_BYTES
+from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES
 from node.common.bulk.pipes import BulkPipe
 from node.common.counts import Histogram
 from node.common.platform.capacity import machine_bytes
@@ -392,7 +392,7 @@ class GitProcess:
         if transport.is_closing():
             return False
         self._fed_bytes += len(chunk)
-        is_long = self._fed_bytes > LARGE_BYTES
+        is_long = self._fed_bytes > LARGE_BYTES and len(chunk) > SMALL_PIECE_BYTES
         if is_long and self._long_input is None and not transport.get_write_buffer_size():
             with suppress(OSError):  # the event loop can go on writing
                 self._long_input = BulkPipe(transport.get_extra_info("pipe").fileno())

@@ -18,11 +18,13 @@ from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.checksums import Check, read_note, write_note
 from node.storage.lfs.incoming import PIECE_BYTES
 from node.storage.page_cache import is_cached
-from node.storage.threads import Threads, wait_shielded
+from node.storage.threads import Job, Threads, wait_shielded
 
 DAMAGED = ".damaged"
-STEP_BYTES = 4 * 1024**2
-"""How much one call into a thread reads. The thread is at most two steps ahead of the caller."""
+STEP_BYTES_MIN = 1024**2
+STEP_BYTES = 16 * 1024**2
+"""The most that one call into a thread reads. Steps start small and follow the caller's speed.
+The thread is at most two steps ahead of the caller."""
 
 _DAMAGE = "this node's copy of the file is damaged"
 
@@ -35,7 +37,7 @@ class OutgoingFile:
         self._file = file
         self._threads = threads
         self._read_to = offset
-        self._piece_size = PieceSize()
+        self._piece_size = PieceSize(bytes_max=STEP_BYTES)
         """A slow client gets small pieces, which are still in the page cache when it takes them."""
         self._check: Check | None = None
         self._opened: IO[bytes] | None = None
@@ -44,12 +46,13 @@ class OutgoingFile:
         """Implements ``ports.FileStore.read``."""
         at = self._read_to
         size = self._file.size_bytes
-        ahead = self._threads.finish(self._step) if at < size else None
+        ahead = self._read_ahead(0) if at < size else None
         try:
             while ahead is not None:
+                bytes_max = self._piece_size.next_bytes()
                 content = await ahead
                 end = self._read_to
-                ahead = self._threads.finish(self._step) if end < size else None
+                ahead = self._read_ahead(bytes_max) if end < size else None
                 if end == size and self._check is not None:
                     await self._verify(self._check)
                 while at < end:
@@ -66,6 +69,10 @@ class OutgoingFile:
                 await wait_shielded(ahead)
             if self._opened is not None:
                 self._opened.close()
+
+    def _read_ahead(self, piece_bytes: int) -> Job[bytes]:
+        size = min(max(piece_bytes, STEP_BYTES_MIN), STEP_BYTES)
+        return self._threads.finish(self._step, size)
 
     async def _verify(self, check: Check) -> None:
         """Raises unless the bytes that were read are the file's.
@@ -84,7 +91,7 @@ class OutgoingFile:
         await self._threads.finish(self._note, b"")
         check = Check(self._file)
         for first in range(0, self._file.size_bytes, STEP_BYTES):
-            await self._threads.finish(self._read_step, first, check)
+            await self._threads.finish(self._read_step, first, STEP_BYTES, check)
         return check
 
     async def _piece(self, at: int, left: int) -> Stored:
@@ -96,18 +103,18 @@ class OutgoingFile:
 
     # ------------------------------------------------------------ in a thread
 
-    def _step(self) -> bytes:
+    def _step(self, size: int) -> bytes:
         """Reads and hashes the next step.
         Returns its content if that is a single piece, as a small file is."""
         first = self._read_to
         if first == 0:
             self._check = Check(self._file, read_note(self._descriptor()))
-        self._read_to, piece = self._read_step(first, self._check)
+        self._read_to, piece = self._read_step(first, size, self._check)
         return piece if len(piece) == self._read_to - first else b""
 
-    def _read_step(self, at: int, check: Check | None) -> tuple[int, bytes]:
+    def _read_step(self, at: int, size: int, check: Check | None) -> tuple[int, bytes]:
         """Returns the end of the step, and its last piece."""
-        end = min(at + STEP_BYTES, self._file.size_bytes)
+        end = min(at + size, self._file.size_bytes)
         while at < end:
             piece = self._read(at, min(PIECE_BYTES, end - at))
             at += len(piece)

@@ -9,6 +9,7 @@ import tempfile
 from pathlib import Path
 from typing import IO
 
+from node.ports.errors import DiskRefused
 from node.ports.stored import Stored
 from node.storage.files import write_all
 from node.storage.page_cache import LOAD_BYTES, is_cached, load
@@ -44,6 +45,18 @@ class DiskSpool:
         return Stored(file, at, size)
 
     def close(self) -> None:
-        if self._file is not None:
-            self._file.close()
-            self._file = None
+        """The last descriptor is closed in a thread, because that frees the file's pages."""
+        file = self._file
+        self._file = None
+        if file is None:
+            return
+        try:
+            last = os.dup(file.fileno())
+        except OSError:
+            return
+        finally:
+            file.close()
+        try:
+            self._threads.submit(os.close, last)
+        except DiskRefused:  # this node is stopping
+            os.close(last)
