@@ -24,11 +24,11 @@ from api.problems import CONTENT_TYPE as PROBLEM_JSON
 from api.problems import Problem
 from api.request_log import log_entry_of
 from api.site import chosen_site
-from api.streams import ZERO_COPY, body_message
+from api.streams import body_message
 from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.ports.stored import COPIED_BYTES, Stored, in_parts
+from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import Position, TxnId
 from node.service.read.reads import ReadConsistency
 
@@ -123,17 +123,9 @@ class GitExchange:
     async def write(self, data: bytes | Stored) -> None:
         """Sends part of the body, and returns when the connection can accept more."""
         self.log_entry.sent_bytes += len(data)
-        if len(data) <= COPIED_BYTES:
-            await self._write(data)
-        elif ZERO_COPY in self._scope.get("extensions", ()):
-            await self._send(body_message(data))
-        else:
-            for part in in_parts(data):
-                await self._write(part)
-
-    async def _write(self, data: bytes | Stored) -> None:
-        # For a file, the connection itself detects a stalled client.
-        send = self._send if isinstance(data, Stored) else self._bounded
+        # For a file or a large piece, the connection itself detects a stalled client.
+        is_small = isinstance(data, bytes) and len(data) <= COPIED_BYTES
+        send = self._bounded if is_small else self._send
         await send(body_message(data))
 
     async def end(self) -> None:
