@@ -18,6 +18,7 @@ import msgspec
 from aiohttp.connector import Connection
 from yarl import URL
 
+from node.common.bulk.client import pieces_of
 from node.common.connection_watch import LATER_S, ConnectionWatch
 from node.common.dialer import Dialer, watched_by
 from node.common.resolver import refresh
@@ -126,10 +127,8 @@ class HttpPeer:
         watch = ConnectionWatch(self._dialer.first_s)
         try:
             async with await self._start_download(word, body, stall_s, watch) as response:
-                # The other iterators copy to join and split chunks.
-                async for chunk, _ in response.content.iter_chunks():
-                    if chunk:
-                        yield chunk
+                async for piece in pieces_of(response):
+                    yield piece
         except (TimeoutError, aiohttp.ClientError) as error:
             raise self._mapped(error, watch) from error
 

@@ -42,6 +42,7 @@ from api.problems import Problem, problem
 from api.request_log import client_address, log_entry_of
 from api.server.connection import RELAYED
 from api.site import SITE, chosen_site
+from node.common.bulk.client import pieces_of
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.outages import Patience, Retry, current_patience
@@ -403,8 +404,7 @@ class _Relay:
     async def _relay(self, request: Outgoing) -> None:
         async with self._upstream.exchange(request) as response:
             await self._start(response.status, self._headers(response))
-            # The other iterators copy to join chunks.
-            async for piece, _ in response.content.iter_chunks():
+            async for piece in pieces_of(response):
                 await self._send({"type": "http.response.body", "body": piece, "more_body": True})
             # Finish now: once the client has read Content-Length bytes, it sends its next request.
             if self._body.ended:

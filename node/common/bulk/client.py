@@ -2,7 +2,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
 from typing import Any
 
 import aiohttp
@@ -53,6 +53,15 @@ class BulkConnector(aiohttp.TCPConnector):
         if error is not None:
             raise aiohttp.ClientConnectorError(req.connection_key, error) from error
         return layer, handler
+
+
+async def pieces_of(response: aiohttp.ClientResponse) -> AsyncIterator[bytes]:
+    """Yields a body as it has arrived. aiohttp's other iterators copy to join and split chunks."""
+    async for piece, _ in response.content.iter_chunks():
+        if piece:
+            yield piece
+        elif response.content.at_eof():
+            return  # without a body, the iterator would neither end nor yield to other tasks
 
 
 class _CountingLayer(BulkLayer):
