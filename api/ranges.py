@@ -4,7 +4,7 @@ import os
 import re
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from http import HTTPStatus
 
 from api.problems import Problem, ProblemType
@@ -69,7 +69,7 @@ class Part:
                         stop = start
                 if start < stop:
                     if isinstance(piece, Stored):
-                        yield Stored(piece.file, piece.at + start, stop - start)
+                        yield replace(piece, at=piece.at + start, size=stop - start)
                     else:
                         yield piece[start:stop]
                 if self.end <= at and self.end < self.size_bytes:

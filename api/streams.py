@@ -8,15 +8,23 @@ from starlette.types import Message, Receive, Scope, Send
 from node.ports.stored import Stored
 
 ZERO_COPY = "http.response.zerocopysend"
-"""ASGI's extension for sending part of a file."""
+"""ASGI's extension for sending part of a file. This server adds ``Stored.on_read`` to it."""
 
 
 def body_message(piece: bytes | Stored) -> Message:
     """Returns the ASGI message for a piece that does not end its response."""
     if isinstance(piece, Stored):
         file = {"file": piece.file, "offset": piece.at, "count": piece.size}
-        return {"type": ZERO_COPY, **file, "more_body": True}
+        return {"type": ZERO_COPY, **file, "on_read": piece.on_read, "more_body": True}
     return {"type": "http.response.body", "body": piece, "more_body": True}
+
+
+def piece_in(message: Message) -> bytes | Stored:
+    """The inverse of ``body_message``."""
+    if message["type"] == ZERO_COPY:
+        return Stored(message["file"], message["offset"], message["count"], message.get("on_read"))
+    body: bytes = message.get("body", b"")
+    return body
 
 
 class ByteStream(Response):

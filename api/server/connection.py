@@ -38,7 +38,7 @@ from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
-from api.streams import ZERO_COPY
+from api.streams import piece_in
 from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
@@ -155,9 +155,7 @@ class Connection(HttpToolsProtocol):
         proxies: TrustedProxies,
     ) -> None:
         super().__init__(config, server_state, app_state, _loop)
-        # Treat data after "Connection: close" as an error that closes the connection. uvicorn would
-        # tolerate such data.
-        self.parser.set_dangerous_leniencies(lenient_data_after_close=False)
+        self._renew_parser()
         self._connections = connections
         self._proxies = proxies
         self.proxy: str | None = None
@@ -170,6 +168,10 @@ class Connection(HttpToolsProtocol):
         self._refusal: tuple[str, str] | None = None
         self._begin()
 
+    def _renew_parser(self) -> None:
+        """Unlike uvicorn's parser, this one takes data after "Connection: close" for an error."""
+        self.parser = httptools.HttpRequestParser(self)
+
     def _begin(self) -> None:
         """Resets the per-request limits and counters."""
         self._limits = self._connections.limits
@@ -177,6 +179,8 @@ class Connection(HttpToolsProtocol):
         self._head_bytes = 0
         self._wire_bytes = 0
         self._body_bytes = 0
+        self._unparsed_bytes = 0
+        """How much is left of a large body with a Content-Length, which bypasses the parser."""
         self._answer_bytes = 0
         self._window_bytes = 0
         self._waited_s = 0.0
@@ -279,6 +283,8 @@ class Connection(HttpToolsProtocol):
                     "headers-too-large",
                     f"Headers may be at most {self._limits.header_bytes_max} bytes long.",
                 )
+        if self._unparsed_bytes and self._phase is ConnectionPhase.BODY:
+            data = self._bypass_parser(data)
         if not data or self._phase is ConnectionPhase.DISCARDING:
             return
 
@@ -291,6 +297,22 @@ class Connection(HttpToolsProtocol):
                 "bad-framing",
                 "Chunk sizes, extensions and trailers take more room than the body itself.",
             )
+        if self._phase is ConnectionPhase.BODY and self._bulk.lent:
+            length = dict(self.headers).get(b"content-length")
+            if length is not None:
+                # The parser has validated it, but allows more leading zeros than ``int`` does.
+                self._unparsed_bytes = int(length.lstrip(b"0")) - self._body_bytes
+
+    def _bypass_parser(self, data: bytes) -> bytes:
+        """Passes on a body that the parser would only copy. Returns the data after its end."""
+        body = data[: self._unparsed_bytes]
+        self._unparsed_bytes -= len(body)
+        self.on_body(body)
+        self._pass_body()
+        if not self._unparsed_bytes:
+            self.on_message_complete()
+            self._renew_parser()  # the old one still waits for the body
+        return data[len(body) :]
 
     def on_message_begin(self) -> None:
         if self._phase is not ConnectionPhase.IDLE:
@@ -412,9 +434,7 @@ class Connection(HttpToolsProtocol):
 
     async def _send_body(self, cycle: RequestResponseCycle, message: Any, send: Any) -> None:
         more = message.get("more_body", False)
-        piece = message.get("body", b"")
-        if message["type"] == ZERO_COPY:
-            piece = Stored(message["file"], message["offset"], message["count"])
+        piece = piece_in(message)
         self._answer_bytes += len(piece)
 
         is_large = self._answer_bytes > LARGE_BYTES and len(piece) > SMALL_PIECE_BYTES

@@ -16,7 +16,7 @@ from api.git.budget import Share
 from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
-from api.streams import ZERO_COPY
+from api.streams import piece_in
 from node.common.bulk.pipes import BulkPipe
 from node.common.text.printable import printable_lines
 from node.config import Config
@@ -253,12 +253,10 @@ class Channel:
         return b""
 
     async def _send(self, log_entry: RequestLogEntry, message: Message) -> None:
-        if message["type"] == ZERO_COPY:
-            await self.write([Stored(message["file"], message["offset"], message["count"])])
-        elif message["type"] == "http.response.start":
+        if message["type"] == "http.response.start":
             log_entry.answered_at = log_entry.answered_at or monotonic()
-        elif message.get("body"):
-            await self.write([message["body"]])
+        elif piece := piece_in(message):
+            await self.write([piece])
 
     # ------------------------------------------------------------ as requests
 

@@ -3,7 +3,7 @@ memory."""
 
 import asyncio
 import os
-from collections.abc import AsyncGenerator
+from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 from typing import IO
@@ -15,13 +15,16 @@ COPIED_BYTES = 256 * 1024
 @dataclass(frozen=True, slots=True)
 class Stored:
     """A byte range of a file in the page cache.
-    The range is sent directly, without being read into this process."""
+    The range is read only as it is sent."""
 
     file: IO[bytes]
     """The open file.
     If the reader loses its slot, the file is closed and the response is truncated."""
     at: int
     size: int
+    on_read: Callable[[bytes], None] | None = None
+    """If set, the sender passes it each byte once and in order, from any thread.
+    The source can then verify the very bytes that were sent."""
 
     def __len__(self) -> int:
         return self.size
@@ -37,6 +40,9 @@ async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerat
                 for at in range(piece.at, end, COPIED_BYTES):
                     # Nothing else may make a fast reader yield to other tasks.
                     await asyncio.sleep(0)
-                    yield os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
+                    content = os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
+                    if piece.on_read is not None:
+                        piece.on_read(content)
+                    yield content
             else:
                 yield piece

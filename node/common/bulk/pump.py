@@ -178,22 +178,18 @@ class Pump:
             self._report(self._on_written, self._taken_bytes)
 
     def _write_once(self) -> int:
-        if self._tls is None:
-            piece = self._output[0]
-            if isinstance(piece, _FileRange):
-                size = piece.send_to(self._descriptor)
-            else:
-                size = os.write(self._descriptor, piece[:TURN_BYTES])
-            self._advance(size)
-            return size
-
         if not self._unsent and self._output:
             piece = self._output[0]
+            if isinstance(piece, _FileRange) and not (self._tls or piece.on_read):
+                size = piece.send_to(self._descriptor)
+                self._advance(size)
+                return size
             plain = piece.read() if isinstance(piece, _FileRange) else piece[:WRITE_BYTES]
-            self._tls.encrypt(plain)
-            self._unsent = memoryview(self._tls.outgoing.read())
+            if self._tls:
+                self._tls.encrypt(plain)
+            self._unsent = memoryview(self._tls.outgoing.read() if self._tls else plain)
             self._advance(len(plain))
-        elif not self._unsent:
+        elif not self._unsent and self._tls:
             self._unsent = memoryview(self._tls.outgoing.read())
         size = os.write(self._descriptor, self._unsent)
         self._unsent = self._unsent[size:]
@@ -305,6 +301,7 @@ class _FileRange:
 
     def __init__(self, stored: Stored) -> None:
         self.at = stored.at
+        self.on_read = stored.on_read
         self._end = stored.at + stored.size
         self._file = stored.file
         self._descriptor: int | None = None
@@ -315,7 +312,10 @@ class _FileRange:
         return self._end - self.at
 
     def read(self) -> bytes:
-        return os.pread(self._opened(), min(len(self), WRITE_BYTES), self.at)
+        content = os.pread(self._opened(), min(len(self), WRITE_BYTES), self.at)
+        if self.on_read is not None:
+            self.on_read(content)
+        return content
 
     def send_to(self, target: int) -> int:
         return os.sendfile(target, self._opened(), self.at, min(len(self), TURN_BYTES))

@@ -3,6 +3,9 @@
 A thread reads and hashes ahead of the caller, which brings the bytes into the page cache. The
 caller sends them from there. Hashing and sending therefore run at the same time, and the bytes
 between them take none of this process's memory.
+
+The file may be damaged between these two reads. So the bytes that are sent have a checksum of their
+own, and the last piece waits until the two checksums agree.
 """
 
 import errno
@@ -25,6 +28,8 @@ STEP_BYTES_MIN = 1024**2
 STEP_BYTES = 16 * 1024**2
 """The most that one call into a thread reads. Steps start small and follow the caller's speed.
 The thread is at most two steps ahead of the caller."""
+LAST_BYTES = 4096
+"""The size of the last piece, which is verified in memory."""
 
 _DAMAGE = "this node's copy of the file is damaged"
 
@@ -40,6 +45,8 @@ class OutgoingFile:
         self._piece_size = PieceSize(bytes_max=STEP_BYTES)
         """A slow client gets small pieces, which are still in the page cache when it takes them."""
         self._check: Check | None = None
+        self._sent: Check | None = None
+        self._sent_bytes = 0
         self._opened: IO[bytes] | None = None
 
     async def pieces(self) -> AsyncGenerator[bytes | Stored, None]:
@@ -57,6 +64,8 @@ class OutgoingFile:
                     await self._verify(self._check)
                 while at < end:
                     piece = content or await self._piece(at, end - at)
+                    if isinstance(piece, bytes) and len(piece) < size:
+                        await self._verify_sent(piece, at)
                     at += len(piece)
                     self._piece_size.given(len(piece))
                     yield piece
@@ -86,6 +95,21 @@ class OutgoingFile:
         if full.checksum != check.checksum:
             raise DiskRefused("the file is intact, but one read of it returned other bytes")
 
+    async def _verify_sent(self, piece: bytes, at: int) -> None:
+        """Adds a piece to the bytes that were sent, and verifies them if it is the last."""
+        # A caller that has skipped bytes does not deliver a complete file.
+        if self._check is None or self._sent is None or self._sent_bytes != at:
+            return
+        self._on_sent(piece)
+        is_complete = self._sent_bytes == self._file.size_bytes
+        if is_complete and self._sent.checksum != self._check.checksum:
+            await self._verify(self._sent)
+
+    def _on_sent(self, content: bytes) -> None:
+        assert self._sent is not None
+        self._sent.update(content)
+        self._sent_bytes += len(content)
+
     async def _check_fully(self) -> Check:
         # If the caller does not wait for this check, the next read begins with a full one.
         await self._threads.finish(self._note, b"")
@@ -94,12 +118,15 @@ class OutgoingFile:
             await self._threads.finish(self._read_step, first, STEP_BYTES, check)
         return check
 
-    async def _piece(self, at: int, left: int) -> Stored:
+    async def _piece(self, at: int, left: int) -> bytes | Stored:
         assert self._opened is not None
-        size = min(self._piece_size.next_bytes(), left)
+        before_last = self._file.size_bytes - LAST_BYTES - at
+        if before_last <= 0:
+            return await self._threads.finish(self._read, at, left)
+        size = min(self._piece_size.next_bytes(), left, before_last)
         if not is_cached(self._opened.fileno(), at, size):
             await self._threads.finish(self._load, at, at + size)
-        return Stored(self._opened, at, size)
+        return Stored(self._opened, at, size, self._on_sent if self._sent else None)
 
     # ------------------------------------------------------------ in a thread
 
@@ -109,6 +136,8 @@ class OutgoingFile:
         first = self._read_to
         if first == 0:
             self._check = Check(self._file, read_note(self._descriptor()))
+            # Any note makes it a fast check. It is compared with the first check, not the note.
+            self._sent = Check(self._file, bytes(16))
         self._read_to, piece = self._read_step(first, size, self._check)
         return piece if len(piece) == self._read_to - first else b""
 

@@ -10,17 +10,22 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress
 from dataclasses import replace
+from hashlib import sha256
 from pathlib import Path
 from typing import Any
 
 import aiohttp
 import pytest
 
-from api.streams import body_message
+from api.ranges import part_of
+from api.streams import ByteStream, body_message
 from node.common.bulk import piece_size, threads
 from node.common.bulk.pipes import BulkPipe
 from node.common.bulk.tls import TlsState
 from node.common.dialer import Dialer
+from node.ports.large_files import truncated_on_error
+from node.protocol.model.lfs import LargeFile
+from node.storage.lfs.disk import DiskFiles
 from tests.support.in_process.front_end import QUICK, Server, lifespan, serving
 
 MIB = 1024**2
@@ -217,6 +222,60 @@ async def test_a_damaged_tls_record_ends_an_upload_without_a_response(
     async with serving(tmp_path, PATIENT, app, tls=True) as server:
         assert await asyncio.to_thread(upload) == b""
     assert tls_bytes["transfer"]
+
+
+@pytest.mark.parametrize("tls", [False, True])
+async def test_a_file_that_is_damaged_after_its_check_is_not_sent_in_full(
+    tmp_path: Path, tls: bool
+) -> None:
+    content = CONTENT[: 3 * MIB]
+    file = LargeFile(sha256(content).hexdigest(), len(content))
+    damaged = []
+
+    async def pieces(damage: bool):
+        async for piece in part_of({}, len(content), "").cut(files.read(file, 0), 0):
+            if damage and not damaged:
+                path = tmp_path / ".lfs" / file.sha256[:2] / file.sha256
+                path.chmod(0o644)
+                with path.open("r+b") as opened:
+                    damaged.append(opened.write(bytes([content[0] ^ 1])))
+            yield piece
+
+    async def download(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        body = truncated_on_error(pieces(scope["path"] == "/damage"))
+        await ByteStream(body, 200, "text/plain")(scope, receive, send)
+
+    with closing(DiskFiles(tmp_path, tmp_path / "rescued", lambda: 10**9)) as files:
+        with closing(await files.begin(file)) as arriving:
+            await arriving.append(content)
+            await arriving.finish()
+        async with (
+            serving(tmp_path, PATIENT, download, tls=tls) as server,
+            session_with(server) as session,
+        ):
+            async with session.get("/", ssl=server.tls or True) as response:
+                assert await response.read() == content
+            async with session.get("/damage", ssl=server.tls or True) as response:
+                received = await response.read()
+        assert received[0] != content[0]
+        assert len(received) < len(content)
+        assert await files.lacking([file]) == [file]
+
+
+async def test_a_large_body_ends_exactly_at_its_length(tmp_path: Path) -> None:
+    """The connection can be reused, and a pipelined request is dropped as it always is."""
+    content = CONTENT[: 3 * MIB]
+    head = b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: %05000d \r\n\r\n" % len(content)
+    echo = b"%x\r\n%b\r\n0\r\n\r\n" % (len(content), content)
+    async with serving(tmp_path, PATIENT, app) as server:
+        client = await server.connect()
+        for following in (b"", ASK):
+            await client.send(head + content + following)
+            await client.reader.readuntil(b"\r\n\r\n")
+            assert await client.reader.readexactly(len(echo)) == echo
+        assert await client.until_closed() == (0, b"")
 
 
 async def test_the_client_verifies_the_issuer_and_the_name_of_a_certificate(tmp_path: Path) -> None:
