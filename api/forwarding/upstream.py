@@ -48,7 +48,8 @@ LOST_S = 15.0
 """A request that cannot be repeated is abandoned after TCP has had no answer for this long."""
 STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
-PIECE_BYTES = 256 * 1024
+BUFFER_BYTES = 64 * 1024
+"""aiohttp stops reading a response at twice this size. A transfer thread reads further ahead."""
 HEADER_BYTES_MAX = 128 * 1024
 """The limit on one header of a voter's response.
 A ``Link`` header can repeat the request's URL four times, escaped."""
@@ -213,7 +214,7 @@ class Upstream:
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),
             auto_decompress=False,
             request_class=_Request,
-            read_bufsize=PIECE_BYTES,
+            read_bufsize=BUFFER_BYTES,
             max_line_size=HEADER_BYTES_MAX,
             max_field_size=HEADER_BYTES_MAX,
         )

@@ -12,20 +12,24 @@ from contextlib import closing, suppress
 from dataclasses import replace
 from hashlib import sha256
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any
 
 import aiohttp
 import pytest
 
 from api.ranges import part_of
+from api.ssh.channel import Channel
 from api.streams import ByteStream, body_message
 from node.common.bulk import piece_size, threads
 from node.common.bulk.pipes import BulkPipe
 from node.common.bulk.tls import TlsState
 from node.common.dialer import Dialer
 from node.ports.large_files import truncated_on_error
+from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.disk import DiskFiles
+from tests.support.fakes.service import make_config
 from tests.support.in_process.front_end import QUICK, Server, lifespan, serving
 
 MIB = 1024**2
@@ -322,3 +326,16 @@ def test_pieces_grow_for_a_fast_reader_and_shrink_when_it_slows_down() -> None:
         now += took_s
     assert sizes[:3] == [piece_size.BYTES_MIN] * 3
     assert sizes[-2:] == [piece_size.BYTES_MAX, piece_size.BYTES_MIN]
+
+
+async def test_the_output_to_an_ssh_process_keeps_its_order_and_ends(tmp_path: Path) -> None:
+    data, their_data = socket.socketpair()
+    exits, their_exits = socket.socketpair()
+    with their_data, their_exits, their_data.makefile("rb") as output, TemporaryFile() as file:
+        their_data.settimeout(30)
+        os.write(file.fileno(), CONTENT)
+        reading = asyncio.create_task(asyncio.to_thread(output.read))
+        with closing(Channel(data, exits, "127.0.0.1", make_config(tmp_path))) as channel:
+            await channel.write([b"a", Stored(file, 0, len(CONTENT)), b"b", CONTENT, b"c"])
+            assert transfer_threads()
+        assert await reading == b"a" + CONTENT + b"b" + CONTENT + b"c"
