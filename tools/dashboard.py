@@ -216,6 +216,12 @@ ROWS = {
             {"{{node}}": "process_resident_memory_bytes{C}"},
         ),
         Graph(
+            "Event loop busy",
+            "percentunit",
+            "CPU use of the thread that handles every request and vote. It cannot exceed 100 %.",
+            {"{{node}}": _rate("loop_cpu_seconds_total", "node")},
+        ),
+        Graph(
             "Event loop delay, 99 %",
             "s",
             ("Every request on that node waits this much longer at each step."),

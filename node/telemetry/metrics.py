@@ -386,6 +386,10 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
         ),
     ),
     "Machine": (
+        counter(
+            "loop_cpu_seconds_total",
+            "CPU time of the event loop's thread. At a rate of 1, the node can serve no more.",
+        ),
         histogram("loop_delay_seconds", "How late the event loop wakes from a sleep of 0.25 s."),
         gauge("connections", "Open connections to this node's port.", side=("clients", "peers")),
         optional(

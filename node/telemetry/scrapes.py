@@ -6,6 +6,7 @@ only while the node is being scraped, so an unmonitored node stays idle.
 """
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 
@@ -38,7 +39,7 @@ class Scrapes:
         self._config = config
         self._loop = asyncio.get_running_loop()
         self._delay = LoopDelay(self._loop)
-        self._sources = (*sources, self._delay.read)
+        self._sources = (*sources, self._delay.read, _loop_cpu)
         self._threads = ThreadPoolExecutor(2, "scrape")
         """A separate pool, because all other threads may be blocked on the disk."""
         self._making = asyncio.Lock()
@@ -105,6 +106,11 @@ class LoopDelay:
         now = self._loop.time()
         self._seconds.add(max(0.0, now - due_at))
         self._sleep(now)
+
+
+def _loop_cpu() -> Iterator[Reading]:
+    """Sources run on the event loop, so the current thread is the loop's."""
+    yield Reading("loop_cpu_seconds_total", time.thread_time())
 
 
 def _frozen(reading: Reading) -> Reading:

@@ -165,6 +165,7 @@ def _healthy(node: str) -> Iterator[tuple[str, dict[str, str], Value]]:
         "backup_unverified": 0,
     }
     yield from ((name, {}, value) for name, value in gauges.items())
+    yield "loop_cpu_seconds_total", {}, 0.2 * STEP_S
     yield from (("ready", {"role": role}, 1) for role in ("read", "write"))
     yield from (
         ("member", {"state": state}, state == "member")

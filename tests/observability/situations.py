@@ -323,6 +323,16 @@ def a_conflict_is_not_merged(main: Scraped) -> None:
     main.set("outpost_conflicts", 1, node="node-1")
 
 
+@situation(22, "LoopBusy node-1")
+def all_clients_poll_one_node(main: Scraped) -> None:
+    main.set("loop_cpu_seconds_total", 0.8 * STEP_S, node="node-1")
+
+
+@situation(22)
+def a_build_farm_keeps_the_loops_busy_for_ten_minutes(main: Scraped) -> None:
+    main.set("loop_cpu_seconds_total", STEP_S, MINUTE, 11 * MINUTE)
+
+
 @situation(7, "HooksLate")
 def a_receiver_has_been_away_for_an_hour(main: Scraped) -> None:
     main.set("hook_oldest_seconds", lambda time: HOUR + time)

@@ -161,6 +161,15 @@ groups:
           summary: "{{ $labels.cluster }}: one write in ten takes more than a second"
           runbook: docs/run/monitoring.md#slow
 
+      # The loop also waits for Python's interpreter lock, so it is saturated below 100 %.
+      - alert: LoopBusy
+        expr: rate(gitquorum_loop_cpu_seconds_total[5m]) > 0.7
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }}: the event loop of {{ $labels.node }} is {{ $value | humanizePercentage }} busy; more cores will not help"
+          runbook: docs/run/monitoring.md#loopbusy
+
       # A repair takes minutes.
       - alert: Alarm
         expr: gitquorum_alarms > 0

@@ -126,3 +126,21 @@ async def test_a_blocked_event_loop_shows_in_the_delay_metric(
         time.sleep(scrapes.SLEEP_S + 0.3)  # noqa: ASYNC251
         await asyncio.sleep(0.01)
         assert Figures(await made.text())("loop_delay_seconds_sum") >= 0.3
+
+
+async def test_only_work_on_the_event_loop_counts_as_its_cpu_time(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def work() -> None:
+        end = time.thread_time() + 0.05
+        while time.thread_time() < end:
+            pass
+
+    monkeypatch.setattr(scrapes, "KEEP_S", 0.0)
+    with closing(Scrapes(make_config(tmp_path), [])) as made:
+        before = Figures(await made.text())("loop_cpu_seconds_total")
+        work()
+        await asyncio.to_thread(work)
+        after = Figures(await made.text())("loop_cpu_seconds_total")
+    assert after >= before + 0.05
+    assert after <= time.thread_time()
