@@ -14,17 +14,16 @@ import subprocess
 import tempfile
 import time
 from collections.abc import Sequence
-from hashlib import file_digest
 from pathlib import Path
 
 from bench.real import sites
 from node.command.local.authority import CA
 from tests.support.cluster.lab import machine, peak_mib, tell
+from tests.support.cluster.tls_cluster import create_authority
+from tests.support.values.lfs import sha256_of_zeros
 
 MIB = 1024**2
 DEFAULT_MIB = 4096
-DEFAULT_SHA256 = "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca"
-"""The file contains only zeros, so the hash for the default size is known."""
 STOPPED_S = 0.49
 RUNNING_S = 0.01
 TIMEOUT_S = 3600.0
@@ -35,9 +34,7 @@ Peaks = dict[str, list[int]]
 def zeros(path: Path, mib: int) -> sites.LargeFile:
     with path.open("w+b") as file:
         file.truncate(mib * MIB)
-        return sites.LargeFile(
-            path, DEFAULT_SHA256 if mib == DEFAULT_MIB else file_digest(file, "sha256").hexdigest()
-        )
+    return sites.LargeFile(path, sha256_of_zeros(mib))
 
 
 def peaks(pids: Sequence[int]) -> list[int]:
@@ -93,7 +90,7 @@ def main() -> None:
     options = parser.parse_args()
     with tempfile.TemporaryDirectory(prefix="gitquorum-large-") as name:
         folder = Path(name)
-        sites.create_authority(folder)
+        create_authority(folder)
         subprocess.run(
             ["ssh-keygen", "-q", "-t", "ed25519", "-N", "", "-f", str(folder / "id")], check=True
         )

@@ -27,7 +27,7 @@ from bench.large.servers import Plain, gitea_with, import_into, signed_in
 from node.command.local import processes
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 
-GROUPS = ("serve", "pages", "team", "developer")
+GROUPS = ("clones", "serve", "pages", "team", "developer")
 SAMPLE_S = 0.5
 
 
@@ -66,7 +66,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--gitea", default="gitea", help="the program, or an empty string for none")
     add("--only", nargs="+", choices=GROUPS, default=GROUPS)
     add("--seed", type=int, default=1, help="chooses the files and commits")
-    add("--samples", type=int, default=8, help="requests for each case of pages")
+    add("--samples", type=int, default=8, help="requests for each case of fetches and pages")
     add("--broker", default="direct")
     return parser
 

@@ -15,6 +15,7 @@ from statistics import median
 from urllib.parse import quote
 
 from bench.large.servers import Answer, Client, Plain
+from tests.support.values.fetches import fetch_request
 
 SOURCES = (".c", ".py", ".rb", ".go", ".js", ".java")
 RATIO_MAX = 1.25
@@ -71,20 +72,17 @@ class Cases:
         files = plain.output("ls-tree", "-r", "-z", "--name-only", "HEAD").split("\0")
         self._sources = [path for path in files if path.endswith(SOURCES)]
 
-    def serve(self) -> Iterator[Row]:
+    def clones(self) -> Iterator[Row]:
         tips = self._plain.output(
             "for-each-ref", "--format=%(objectname)", "refs/heads", "refs/tags"
         )
         wants = [f"want {oid}" for oid in sorted(set(tips.split()))]
-        cases = {
-            "Clone": wants,
-            "Clone without blobs": [*wants, "filter blob:none"],
-            "Clone of depth 1": ["deepen 1"],
-            "Fetch of 300 commits": [f"have {self._commits[320]}"],
-        }
-        for case, lines in cases.items():
-            newest = self._random.sample(self._commits[:20], 3)
-            yield self._measure(case, (self._fetch(f"want {oid}", *lines) for oid in newest))
+        yield self._fetches("Clone", *wants)
+        yield self._fetches("Clone without blobs", *wants, "filter blob:none")
+
+    def serve(self) -> Iterator[Row]:
+        yield self._fetches("Clone of depth 1", "deepen 1")
+        yield self._fetches("Fetch of 300 commits", f"have {self._commits[320]}")
 
     def pages(self) -> Iterator[Row]:
         for case, items, make in (
@@ -147,9 +145,12 @@ class Cases:
         asks = {"gitquorum": ours, "git": partial(self._plain.run, *words)}
         return asks | ({"Gitea": partial(gitea, self._gitea)} if self._gitea else {})
 
+    def _fetches(self, case: str, *lines: str) -> Row:
+        newest = self._random.sample(self._commits[: max(20, self._samples)], self._samples)
+        return self._measure(case, (self._fetch(f"want {oid}", *lines) for oid in newest))
+
     def _fetch(self, *lines: str) -> Round:
-        arguments = map(_packet, ("thin-pack", "ofs-delta", "no-progress", *lines, "done"))
-        body = f"{_packet('command=fetch')}0001{''.join(arguments)}0000".encode()
+        body = fetch_request(*lines)
         asks = self._round(partial(self._ours.fetch, body), (), lambda gitea: gitea.fetch(body))
         serve = partial(self._plain.run, "upload-pack", "--stateless-rpc", ".", stdin=body)
         return asks | {"git": serve}
@@ -222,7 +223,3 @@ def _git(folder: str, *words: str) -> Answer:
         ["git", "-C", folder, *identity, *words], capture_output=True, text=True, check=False
     )
     return Answer(time.perf_counter() - began, done.stderr[-300:] if done.returncode else "")
-
-
-def _packet(line: str) -> str:
-    return f"{len(line) + 5:04x}{line}\n"

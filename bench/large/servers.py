@@ -3,7 +3,6 @@
 import http.client
 import os
 import re
-import shutil
 import subprocess
 import sys
 import time
@@ -155,18 +154,6 @@ def import_into(cluster: Lab, source: Path) -> dict[str, float]:
 def gitea_with(program: str, plain: Plain) -> Iterator[Client]:
     """Runs Gitea, which adopts a copy of the plain repository. Its pages are read as a guest."""
     with gitea(program, admin=True) as started:
-        copy = started.folder / f"data/gitea-repositories/{NAME}.git"
-        shutil.copytree(plain.folder, copy)
-        owner = started.folder.stat()
-        for path in (*copy.parents[:2], copy, *copy.rglob("*")):
-            os.chown(path, owner.st_uid, owner.st_gid)
-
-        def call(method: str, path: str, body: object = None) -> None:
-            headers = {"Authorization": f"token {started.token}"}
-            url = f"{started.url}/api/v1{path}"
-            response = urllib3.request(method, url, json=body, headers=headers, timeout=ANSWER_S)
-            assert response.status < 300, response.data
-
-        call("POST", f"/admin/unadopted/{NAME}")
-        call("PATCH", f"/repos/{NAME}", {"private": False})
+        started.adopt(NAME, plain.folder)
+        started.call("PATCH", f"/repos/{NAME}", {"private": False})
         yield Client(started.url, started.token)

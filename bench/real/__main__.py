@@ -44,6 +44,7 @@ from tests.support.cluster.backend import http_backend
 from tests.support.cluster.gitea import gitea
 from tests.support.cluster.lab import machine
 from tests.support.cluster.slow_syncs import SyncLog
+from tests.support.cluster.tls_cluster import create_authority
 from tests.support.cluster.wall_clock import compiler
 from tests.support.values.ssh import new_key
 
@@ -193,7 +194,7 @@ def _start(
 def _start_sites(
     stack: ExitStack, folder: Path, key: str, options: argparse.Namespace
 ) -> dict[str, sites.Site]:
-    sites.create_authority(folder)
+    create_authority(folder)
     found: dict[str, sites.Site] = {
         PLAIN: stack.enter_context(
             sites.bare(folder, BACKEND_WORKERS, key if "sshd" in options.only else "")

@@ -4,30 +4,21 @@ server with nginx and sshd.
 One certificate authority, in the benchmark's folder, issues all their certificates.
 """
 
-import json
-import os
 import shutil
-import subprocess
-import sys
-import tempfile
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass
 from itertools import cycle
 from pathlib import Path
-from typing import Any, Protocol
+from typing import Protocol
 
 import urllib3
 
 from bench.real.servers import with_password
-from node.command.local import authority, processes
-from node.command.local.home import SSH_ABOVE, ClusterNode
+from node.command.local.home import SSH_ABOVE
 from tests.support.cluster.backend import Backend, http_backend, sshd
-from tests.support.cluster.harness import free_port_range
-from tests.support.waiting import wait
+from tests.support.cluster.tls_cluster import HOST, TlsCluster, tls_cluster
 
-HOST = "127.0.0.1"
-NODES = 3
 LFS_JSON = "application/vnd.git-lfs+json"
 
 
@@ -56,11 +47,6 @@ class Site(Protocol):
     def transfer(self, name: str, operation: str, file: LargeFile) -> list[str]:
         """Returns the arguments with which curl does this ``upload`` or ``download`` in a
         repository."""
-
-
-def create_authority(folder: Path) -> None:
-    authority.create(folder)
-    authority.issue(folder, [HOST])
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,12 +82,12 @@ def bare(folder: Path, workers: int, public_key: str) -> Iterator[BareSite]:
 
 
 class ClusterSite:
-    def __init__(self, cluster: "_Cluster", token: str, used: int) -> None:
+    def __init__(self, cluster: TlsCluster, token: str, used: int) -> None:
         self._cluster = cluster
         self._token = token
         self._nodes = cluster.nodes[:used]
         self._urls = cycle(node.url for node in self._nodes)
-        self.pids = [process.pid for node in cluster.nodes if (process := processes.running(node))]
+        self.pids = list(cluster.pids.values())
 
     def create(self, name: str, source: Path | None = None) -> Urls:
         name = self._full(name)
@@ -143,68 +129,7 @@ class ClusterSite:
 def cluster(folder: Path, environment: Mapping[str, str]) -> Iterator[Callable[[int], ClusterSite]]:
     """Runs three nodes with these additional variables.
     Yields a function that builds the site for clients that use N nodes."""
-    made = _Cluster(folder, environment)
-    try:
-        made.start()
+    with tls_cluster(folder, environment) as made:
         token = made.command("user", "add", "bench", "--admin")["token"]
         made.command("key", "add", str(folder / "id.pub"), "--user", "bench", "--name", "desk")
         yield lambda used: ClusterSite(made, token, used)
-    finally:
-        processes.stop(made.nodes, timeout_s=30)
-
-
-class _Cluster:
-    """The folders that ``gitquorum init --url`` makes, and their nodes."""
-
-    def __init__(self, folder: Path, environment: Mapping[str, str]) -> None:
-        self._authority = folder
-        self._parent = Path(tempfile.mkdtemp(dir=folder))
-        self._environment = {**os.environ, **environment}
-        self.https = urllib3.PoolManager(
-            ca_certs=str(folder / authority.CA), timeout=60, retries=False
-        )
-        first = free_port_range(NODES)
-        self.nodes = [
-            ClusterNode(
-                f"node-{number}", port, self._parent / f"{HOST}-{port}", f"https://{HOST}:{port}"
-            )
-            for number, port in enumerate(range(first, first + NODES), 1)
-        ]
-
-    def start(self) -> None:
-        self._run("init", *(f"--url={node.url}" for node in self.nodes))
-        for node in self.nodes:
-            for name in (authority.CA, authority.CA_KEY):
-                shutil.copy(self._authority / name, node.folder)
-            authority.issue(node.folder, [HOST])
-            node.config.write_text(f"ssh_port = {node.port + SSH_ABOVE}\n{node.config.read_text()}")
-            processes.start(node, environ=self._environment)
-        wait(
-            lambda: all(map(self._is_ready, self.nodes)),
-            120,
-            "the nodes with TLS accept writes",
-            0.2,
-        )
-
-    def command(self, *arguments: str) -> Any:
-        """Runs a command as an operator, and returns its result."""
-        return self._run("-C", str(self.nodes[0].folder), *arguments)
-
-    def _run(self, *arguments: str) -> Any:
-        command = [sys.executable, "-P", "-m", "node", *arguments, "--json"]
-        done = subprocess.run(
-            command,
-            cwd=self._parent,
-            env=self._environment,
-            capture_output=True,
-            text=True,
-            check=False,
-        )
-        if done.returncode:
-            raise SystemExit(f"gitquorum {' '.join(arguments)} failed: {done.stderr}{done.stdout}")
-        return json.loads(done.stdout)
-
-    def _is_ready(self, node: ClusterNode) -> bool:
-        with suppress(urllib3.exceptions.HTTPError):
-            return self.https.request("GET", f"{node.url}/readyz?role=write").status == 200
-        return False

@@ -11,6 +11,9 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
+import urllib3
+
+from node.command.local.authority import CA, CERTIFICATE, KEY
 from node.command.local.sockets import connects, free_ports
 from tests.support.waiting import wait
 
@@ -38,17 +41,23 @@ LEVEL = Error
 class Gitea:
     """One server with its files in ``folder``, and the account ``bench``."""
 
-    def __init__(self, program: str, folder: Path, more: str, *, admin: bool) -> None:
+    def __init__(
+        self, program: str, folder: Path, more: str, *, admin: bool, tls: Path | None = None
+    ) -> None:
         self.folder = folder
         self.port, self.ssh_port = free_ports(2)
-        self.url = f"http://127.0.0.1:{self.port}"
+        self.url = f"{'https' if tls else 'http'}://127.0.0.1:{self.port}"
         self.password = secrets.token_hex(16)
         self._process: subprocess.Popen[str] | None = None
+        self._http = urllib3.PoolManager(ca_certs=str(tls / CA) if tls else None, timeout=900)
 
+        if tls:
+            certificate, key = (shutil.copy(tls / name, folder) for name in (CERTIFICATE, KEY))
+            more = f"PROTOCOL = https\nCERT_FILE = {certificate}\nKEY_FILE = {key}\n{more}"
         ini = folder / "app.ini"
         ini.write_text(INI.format(port=self.port, ssh_port=self.ssh_port, more=more))
         user = "nobody" if os.getuid() == 0 else ""
-        for path in (folder, ini) if user else ():
+        for path in (folder, *folder.iterdir()) if user else ():
             shutil.chown(path, user)
         self._command = [program, "--work-path", str(folder), "--config", str(ini)]
         self._options: dict[str, Any] = {
@@ -87,16 +96,38 @@ class Gitea:
             finally:
                 self._process.kill()
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
+    def call(self, method: str, path: str, body: object = None) -> None:
+        headers = {"Authorization": f"token {self.token}"}
+        url = f"{self.url}/api/v1{path}"
+        response = self._http.request(method, url, json=body, headers=headers)
+        assert response.status < 300, response.data
+
+    def adopt(self, name: str, source: Path) -> None:
+        """Makes a copy of a bare repository a private one of Gitea. This needs ``admin``."""
+        copy = self.folder / f"data/gitea-repositories/{name}.git"
+        shutil.copytree(source, copy)
+        owner = self.folder.stat()
+        for path in (*copy.parents[:2], copy, *copy.rglob("*")):
+            os.chown(path, owner.st_uid, owner.st_gid)
+        self.call("POST", f"/admin/unadopted/{name}")
+
     def _run(self, words: str) -> str:
         return subprocess.check_output([*self._command, *words.split()], **self._options)
 
 
 @contextmanager
-def gitea(program: str, more: str = "", *, admin: bool = False) -> Iterator[Gitea]:
+def gitea(
+    program: str, more: str = "", *, admin: bool = False, tls: Path | None = None
+) -> Iterator[Gitea]:
     """Runs Gitea. ``more`` is appended to the ``[server]`` section of its settings.
-    All other settings have their defaults."""
+    All other settings have their defaults. ``tls`` is a folder with a certificate."""
     with tempfile.TemporaryDirectory() as folder:
-        server = Gitea(program, Path(folder), more, admin=admin)
+        server = Gitea(program, Path(folder), more, admin=admin, tls=tls)
         try:
             server.start()
             yield server

@@ -32,6 +32,7 @@ from node.command.local.init import port_offset
 from node.command.local.up import READY_TIMEOUT_S, UpOptions, up
 from node.command.output import Output
 from tests.support.cluster.harness import free_port_range
+from tests.support.cluster.tls_cluster import TlsCluster
 from tests.support.waiting import wait
 
 PUSH_TIMEOUT_S = 10.0
@@ -176,7 +177,7 @@ def lab(
 
 
 @contextmanager
-def keeping_logs(cluster: Lab) -> Iterator[None]:
+def keeping_logs(cluster: Lab | TlsCluster) -> Iterator[None]:
     """Copies the nodes' logs to a new temporary folder if the block fails."""
     try:
         yield

@@ -56,3 +56,13 @@ async def download(
 ) -> bytes:
     listed = (await cluster.read(node, name)).files[file_of(content).sha256]
     return await chunks_of(as_bytes(cluster[node].service.files.download(listed.file, offset)))
+
+
+def sha256_of_zeros(mib: int) -> str:
+    """The hash of 4 GiB is known, because computing it can take half a minute."""
+    if mib == 4096:
+        return "8479e43911dc45e89f934fe48d01297e16f51d17aa561d4d1c216b1ae0fcddca"
+    digest = sha256()
+    for _ in range(mib):
+        digest.update(bytes(1024**2))
+    return digest.hexdigest()

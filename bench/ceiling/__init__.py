@@ -1,0 +1,1 @@
+"""Measures how much of a node's work falls on its event loop, and compares it with Gitea."""
