@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-transfers test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -97,6 +97,9 @@ test-upgrade: setup ## a rolling upgrade from the latest release under load; REL
 test-tx-show: setup ## whether tx show names the cause of slow pushes
 	$(PY) -m tests.longruns.slow_pushes $(ARGS)
 
+test-transfers: setup ## 300 clients that stall, crawl or hang up, flipped bits and a file of 4 GiB; ARGS=--help
+	$(PY) -m tests.longruns.transfers $(ARGS)
+
 test-uploads: setup ## uploads of large files while nodes die and lose disks; ARGS=--bucket
 	$(PY) -m tests.longruns.nemesis.standalone.uploads $(ARGS)
 
@@ -130,7 +133,7 @@ test-pods: setup clients .venv/kubernetes/bin/kubelet .venv/seaweedfs/bin/weed #
 bench: setup backend clients gitea ## stock git on a real history, against git http-backend and Gitea; REPOSITORY=PATH ARGS=--help
 	$(PY) -m bench.real $(if $(REPOSITORY),--repository '$(REPOSITORY)') $(ARGS)
 
-bench-github_api bench-large: gitea
+bench-ceiling bench-github_api bench-large: gitea
 bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
 	PATH="$$PATH:$(CURDIR)/.venv/gitea/bin" $(PY) -m bench.$* $(ARGS)
 

@@ -181,6 +181,15 @@ FAULTS = [
         (r'"acknowledged": (\d+)',),
     ),
     Proof(
+        "transfers",
+        "A transfer is exact or fails visibly, and leaves nothing open",
+        "longruns.transfers",
+        4,
+        "{} were exact, and {} failed as intended. With a file of 4 GiB, a node used {} MB",
+        (r"(\d+) exact", r"(\d+) failed visibly", r"with 4096 MiB: (\d+) MB"),
+        cores=2,
+    ),
+    Proof(
         "hooks",
         "Webhooks are complete",
         f"{_ALONE}.hooks --pushes 300 --repositories 20 --kills 3 --away 20",

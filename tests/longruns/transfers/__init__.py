@@ -1,0 +1,1 @@
+"""Large transfers with clients that misbehave, observed from outside the nodes."""
