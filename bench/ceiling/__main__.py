@@ -2,7 +2,7 @@
 
 Each round runs every case against a node and Gitea, which take turns to go first. The table has
 medians in milliseconds, for one request or for 100 MB. From six rounds on, ratios have their 95%
-interval. The benchmark needs Linux and idle cores.
+interval. Standard error shows the rows so far. The benchmark needs Linux and idle cores.
 
   Loop          CPU time of the event loop of the node that the client uses
   Peer's loop   the same for the busiest other node
@@ -55,6 +55,7 @@ def main() -> None:
             sys.stderr.write(f"round {number} begins after {time.monotonic() - began:.0f} s\n")
             for row in rows:
                 row.measure()
+                sys.stderr.write(f"{row}\n")
         sys.stdout.writelines(f"{line}\n" for line in (HEADER, *rows, machine()))
 
 
