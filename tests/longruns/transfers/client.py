@@ -135,7 +135,7 @@ class Client:
                 self.fired.set()
                 self._tls.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 raise Failed("the client reset the connection")
-            case Behavior.UPDATES_KEYS if self._moved_bytes % FAULT_AT == 0:
+            case Behavior.UPDATES_KEYS if self._moved_bytes % FAULT_AT == 0 and not self._tls.closed:
                 self._tls.update_keys()
             case Behavior.FLIPS_CONTENT:
                 self.fired.set()
