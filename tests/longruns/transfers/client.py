@@ -77,11 +77,19 @@ class Client:
                 for piece in body:
                     self._tls.sendall(self._misbehave(piece))
                 yield from self._receive()
+                if self._behavior is Behavior.UPDATES_KEYS:
+                    self._confirm_key_update()
         except TimeoutError:
             raise
         except (OSError, HTTPException) as error:
             raise Failed(repr(error)) from error
-        if self._behavior is Behavior.UPDATES_KEYS and self._tls.updates_received:
+
+    def _confirm_key_update(self) -> None:
+        """A node need not read while it sends, so it may update its key only for the next
+        response. The connection must still work then."""
+        self._tls.sendall(self._head("GET", "info/refs?service=git-upload-pack", {}))
+        list(self._receive())
+        if self._tls.updates_received:
             self.fired.set()
 
     def _connect(self, stack: ExitStack) -> ssl.SSLSocket | UpdatingSocket:
@@ -135,7 +143,7 @@ class Client:
                 self.fired.set()
                 self._tls.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
                 raise Failed("the client reset the connection")
-            case Behavior.UPDATES_KEYS if self._moved_bytes % FAULT_AT == 0 and not self._tls.closed:
+            case Behavior.UPDATES_KEYS if self._moved_bytes % FAULT_AT == 0:
                 self._tls.update_keys()
             case Behavior.FLIPS_CONTENT:
                 self.fired.set()

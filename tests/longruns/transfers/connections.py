@@ -24,13 +24,12 @@ _UPDATE_REQUESTED = 1
 _Observer = ctypes.CFUNCTYPE(None, c_int, c_int, c_int, c_void_p, c_size_t, c_void_p, c_void_p)
 
 
-class UpdatingSocket(io.RawIOBase):
+class UpdatingSocket:
     """A connection of the system's OpenSSL, with the methods that ``http.client`` needs.
     It does not verify the certificate."""
 
     def __init__(self, plain: socket.socket) -> None:
         self.updates_received = 0
-        self._plain = plain
         plain.setblocking(True)
         for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
             plain.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", TIMEOUT_S, 0))
@@ -56,23 +55,16 @@ class UpdatingSocket(io.RawIOBase):
         self._call("SSL_write", data, len(data))
 
     def makefile(self, mode: str) -> io.BufferedReader:
-        return io.BufferedReader(self)
+        return io.BufferedReader(_Reader(self))
 
-    def readable(self) -> bool:
-        return True
-
-    def readinto(self, buffer: Any) -> int:
+    def recv_into(self, buffer: Any) -> int:
         target = (ctypes.c_char * len(buffer)).from_buffer(buffer)
         return self._call("SSL_read", target, len(buffer))
 
     def close(self) -> None:
-        if not self.closed:
-            self._library.SSL_free(self._tls)
-            self._plain.close()
-        super().close()
+        self._library.SSL_free(self._tls)
 
     def _call(self, name: str, *arguments: object) -> int:
-        assert not self.closed
         result: int = getattr(self._library, name)(self._tls, *arguments)
         if result <= 0:
             raise ConnectionError(f"{name} failed")
@@ -81,6 +73,16 @@ class UpdatingSocket(io.RawIOBase):
     def _observe(self, is_sent: int, version: int, kind: int, message: int, *_: object) -> None:
         if not is_sent and kind == _HANDSHAKE and ctypes.string_at(message, 1) == _KEY_UPDATE:
             self.updates_received += 1
+
+
+class _Reader(io.RawIOBase):
+    """A response closes its reader, but the connection stays open."""
+
+    def __init__(self, connection: UpdatingSocket) -> None:
+        self.readinto = connection.recv_into
+
+    def readable(self) -> bool:
+        return True
 
 
 @contextmanager
