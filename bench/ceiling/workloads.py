@@ -61,7 +61,10 @@ class Clients:
 
     def api_requests(self, at: Endpoint) -> Iterator[Work]:
         url = f"{at.url}{at.api}/repos/{at.name}/branches/main"
-        return repeat(partial(_requests, partial(self._curl, url)))
+        work = partial(_requests, partial(self._curl, url))
+        while True:
+            work()  # a node starts its workers on demand
+            yield work
 
     def pushes(self, at: Endpoint, branch: str = "topic") -> Iterator[Work]:
         copy = tempfile.mkdtemp(dir=self._folder)

@@ -30,7 +30,8 @@ from tests.support.values.lfs import sha256_of_zeros
 from tests.support.waiting import wait
 
 NAME = "direct/transfers"
-PHASES = ("crowd", "tls", "disk", "huge")
+PHASES = ("huge", "crowd", "tls", "disk")
+"""The huge file comes first, because a process keeps the memory that it used for the crowd."""
 SETTINGS = {"GITQUORUM_PUSHES_MAX": "32", "GITQUORUM_CORES": "2"}
 """No push waits for a slot, and the thread pools have the same size on every machine."""
 CROWD = {"download": 20, "clone": 5, "upload": 3, "push": 2}
