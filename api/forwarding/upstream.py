@@ -48,6 +48,9 @@ LOST_S = 15.0
 """A request that cannot be repeated is abandoned after TCP has had no answer for this long."""
 STALL_S = 3600.0
 """How long to wait for data from a live voter after the whole request has been sent."""
+PIECE_BYTES = 256 * 1024
+"""Nothing is read from the voter while the client takes a piece. With larger pieces, a client that
+slows down would look stalled to the voter."""
 BUFFER_BYTES = 64 * 1024
 """aiohttp stops reading a response at twice this size. A transfer thread reads further ahead."""
 HEADER_BYTES_MAX = 128 * 1024
@@ -208,7 +211,9 @@ class Upstream:
         if fresh in self._sessions:
             return self._sessions[fresh]
         self._sessions[fresh] = aiohttp.ClientSession(
-            connector=self._dialer.pool(limit=0, idle_s=None if fresh else IDLE_S, bulk=True),
+            connector=self._dialer.pool(
+                limit=0, idle_s=None if fresh else IDLE_S, bulk=True, piece_bytes_max=PIECE_BYTES
+            ),
             cookie_jar=aiohttp.DummyCookieJar(),
             timeout=aiohttp.ClientTimeout(total=None, sock_connect=CONNECT_S, sock_read=STALL_S),
             skip_auto_headers=("Accept", "Accept-Encoding", "Content-Type", "User-Agent"),

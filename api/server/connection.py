@@ -40,6 +40,7 @@ from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
 from api.streams import piece_in
 from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
+from node.common.bulk.piece_size import unsent_bytes
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
@@ -98,6 +99,9 @@ class Connections:
         They do not count toward the limit."""
         self.served: set[Any] = set()
         """uvicorn's own set of connections, minus those in ``leaving``."""
+        self.sending = asyncio.Lock()
+        """Keeps hundreds of downloads from starving other tasks. Before a download passes a piece
+        to its thread, it holds this lock for one iteration of the event loop."""
 
     def admits(self) -> bool:
         admitted = len(self.served) <= self.limits.connections_max
@@ -396,6 +400,7 @@ class Connection(HttpToolsProtocol):
         response headers together with the first part of the body, and closes the connection if the
         request was not read completely."""
         cycle = self.cycle
+        unsent_bytes.set(self.transport.get_write_buffer_size)
 
         async def watched_receive() -> Any:
             self.transport.uncork()  # the client may wait for the headers before it sends more
@@ -457,11 +462,12 @@ class Connection(HttpToolsProtocol):
         size = len(piece)
         if not size or cycle.scope["method"] == "HEAD":
             return b""
+        async with self._connections.sending:
+            await asyncio.sleep(0)
         if isinstance(piece, Stored) and piece.file.closed:
             self.transport.abort()
         if cycle.disconnected or self.transport.is_closing():
             cycle.disconnected = True
-            await asyncio.sleep(0)  # nothing else may make the application yield to other tasks
             return b""
         fits = cycle.chunked_encoding or size <= cycle.expected_content_length
         if cycle.response_complete or not fits:

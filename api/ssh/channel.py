@@ -17,6 +17,7 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
 from api.streams import piece_in
+from node.common.bulk.piece_size import unsent_bytes
 from node.common.bulk.pipes import BulkPipe
 from node.common.text.printable import printable_lines
 from node.config import Config
@@ -272,6 +273,7 @@ class Channel:
         Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
+        unsent_bytes.set(lambda: self._long_output.unsent_bytes if self._long_output else 0)
         receive = self._pack(pack) if pack else self._gone
         send = partial(self._send, log_entry_of(scope))
         return GitExchange(scope, receive, send, self._config)

@@ -22,6 +22,7 @@ from yarl import URL
 
 from node.common.bounded_dict import BoundedDict
 from node.common.bulk.client import BulkConnector
+from node.common.bulk.piece_size import BYTES_MAX
 from node.common.connection_watch import FIRST_S, ConnectionWatch
 from node.common.resolver import CachingConnector, Hints, refresh
 
@@ -39,11 +40,21 @@ class Dialer:
         self._doubted_at: BoundedDict[tuple[str | None, int | None], float]
         self._doubted_at = BoundedDict(SERVERS_MAX)
 
-    def pool(self, *, limit: int, idle_s: float | None, bulk: bool = False) -> aiohttp.TCPConnector:
+    def pool(
+        self,
+        *,
+        limit: int,
+        idle_s: float | None,
+        bulk: bool = False,
+        piece_bytes_max: int = BYTES_MAX,
+    ) -> aiohttp.TCPConnector:
         """A ``limit`` of 0 means none. Without ``idle_s``, no connection is reused.
         With ``bulk``, large bodies move in transfer threads."""
-        kind = _BulkPool if bulk else _Pool
-        return kind(self, limit, idle_s)
+        if not bulk:
+            return _Pool(self, limit, idle_s)
+        pool = _BulkPool(self, limit, idle_s)
+        pool.piece_bytes_max = piece_bytes_max
+        return pool
 
     def doubt(self, url: URL, idle_since: float | None = None) -> None:
         """Retires the server's idle connections, or those that have been idle since that time.

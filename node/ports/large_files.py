@@ -56,10 +56,12 @@ class FileStore(Protocol):
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
 
-    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
+    def read(
+        self, file: LargeFile, offset: int, *, fully: bool = False
+    ) -> AsyncGenerator[bytes | Stored, None]:
         """Streams a file. If a read from offset 0 finds damage, it removes the file and raises
         ``FileRefused`` before the last chunk. A ``Stored`` chunk is valid until the next chunk is
-        requested."""
+        requested. With ``fully``, the check is the SHA-256 and not a noted checksum."""
         ...
 
     async def prefixes(self) -> set[str]:

@@ -10,12 +10,16 @@ from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 
 from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
+from node.common.bulk.piece_size import BYTES_MAX
 from node.common.bulk.tls import TlsState, TlsTransport
 
 
 class BulkConnector(aiohttp.TCPConnector):
     """Uses ``TlsTransport``, because asyncio's TLS does not share its state.
     Raises the same errors as its base class."""
+
+    piece_bytes_max = BYTES_MAX
+    """Limits the pieces in which a response arrives."""
 
     async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
         connection = await super().connect(req, *args, **kwargs)
@@ -34,7 +38,7 @@ class BulkConnector(aiohttp.TCPConnector):
         context = options.pop("ssl", None)
         hostname = options.pop("server_hostname", None)
         handler = factory()
-        layer = _CountingLayer(handler)
+        layer = _CountingLayer(handler, self.piece_bytes_max)
         tls = _ClientTls(TlsState(context, hostname), layer) if context else None
         async with asyncio.timeout(timeout.sock_connect):
             transport, _ = await super()._wrap_create_connection(

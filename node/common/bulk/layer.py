@@ -11,6 +11,7 @@ therefore never used by two threads at once. HTTP sees an ordinary transport thr
 import asyncio
 from typing import Any
 
+from node.common.bulk.piece_size import BYTES_MAX
 from node.common.bulk.pump import Output, Pump
 from node.ports.stored import Stored
 
@@ -25,9 +26,10 @@ QUEUED_BYTES_MAX = 128 * 1024
 class BulkLayer(asyncio.Protocol, asyncio.Transport):
     """The protocol of the layer below, and the transport of ``protocol``."""
 
-    def __init__(self, protocol: asyncio.Protocol) -> None:
+    def __init__(self, protocol: asyncio.Protocol, input_bytes_max: int = BYTES_MAX) -> None:
         super().__init__()
         self._protocol = protocol
+        self._input_bytes_max = input_bytes_max
         self._inner: asyncio.Transport
         self.lent = False
         """Whether a pump has the connection or is about to get it, and is meant to keep it."""
@@ -74,8 +76,9 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
             return
         inner.pause_reading()
         descriptor = inner.get_extra_info("socket").fileno()
+        tls = inner.get_extra_info("tls_state")
         try:
-            self._pump = Pump(descriptor, self, inner.get_extra_info("tls_state"))
+            self._pump = Pump(descriptor, self, tls, input_bytes_max=self._input_bytes_max)
         except OSError as error:
             self._fail(error)
             return

@@ -1,10 +1,11 @@
 """Chooses the size of a stream's pieces by the speed of its reader.
 
-Each piece costs the event loop the same, so a fast reader gets large ones. But the source sees
-progress only between pieces, so a slow reader gets small ones.
+Each piece costs the event loop the same, so a fast reader gets large ones. But the source usually
+sees progress only between pieces, so a slow reader gets small ones.
 """
 
 from collections.abc import Callable
+from contextvars import ContextVar
 from time import monotonic
 
 BYTES_MIN = 256 * 1024
@@ -13,6 +14,10 @@ PIECE_S = 0.25
 """The time that a reader should need for a piece."""
 GROWTH = 2
 """A piece is at most the bytes so far divided by this, as buffers make any reader fast at first."""
+
+unsent_bytes: ContextVar[Callable[[], int]] = ContextVar("unsent_bytes")
+"""Tells how much output the current request's client has yet to take. With it, a source can see
+the progress within a large piece, whose reader may have slowed down."""
 
 
 class PieceSize:

@@ -2,11 +2,14 @@
 
 import asyncio
 import fcntl
+from contextlib import suppress
 
 from node.common.bulk.pump import Output, Pump
 
 PIPE_BYTES = 512 * 1024
 PROGRESS_BYTES = 256 * 1024
+STALL_CHECKS = 30
+"""How often progress is checked within the time that a write may stall."""
 GATHER_S = 0.05
 """How long a process's output waits for more. The end of the output does not wait."""
 REST_S = 0.001
@@ -33,16 +36,23 @@ class BulkPipe:
         """Returns when all of ``data`` is in the pipe. Raises ``TimeoutError`` if the process takes
         less than ``PROGRESS_BYTES`` within ``stall_s``."""
         self._pump.write([data])
+        clock = asyncio.get_running_loop().time
         left = len(data)
+        moved_at = clock()
         while True:
-            try:
-                async with asyncio.timeout(stall_s):
+            with suppress(TimeoutError):
+                async with asyncio.timeout(stall_s and stall_s / STALL_CHECKS):
                     await self._next_event()
                 return
-            except TimeoutError:
-                if left - self._pump.unsent_bytes < PROGRESS_BYTES:
-                    raise
-                left = self._pump.unsent_bytes
+            if left - self.unsent_bytes >= PROGRESS_BYTES:
+                left = self.unsent_bytes
+                moved_at = clock()
+            elif stall_s and clock() - moved_at >= stall_s:
+                raise TimeoutError
+
+    @property
+    def unsent_bytes(self) -> int:
+        return self._pump.unsent_bytes
 
     def close(self) -> None:
         self._pump.close()

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from node.common.bulk.piece_size import PieceSize
+from node.common.bulk.piece_size import BYTES_MAX, PieceSize
 from node.common.bulk.threads import Lease
 from node.common.bulk.tls import UNREAD_BYTES_MAX, TlsState
 from node.ports.stored import Stored
@@ -24,6 +24,8 @@ TURN_BYTES = 1024**2
 """How much a pump moves before the next one in its thread has a turn."""
 GATHER_S = 0.01
 """How long input waits for more input, by default."""
+FILE_CHECK_S = 1.0
+"""How often a blocked pump checks for a closed file, whose disk space it must not keep."""
 
 Output = bytes | memoryview | Stored
 
@@ -50,6 +52,7 @@ class Pump:
         owner: PumpOwner,
         tls: TlsState | None = None,
         *,
+        input_bytes_max: int = BYTES_MAX,
         gather_s: float = GATHER_S,
         rest_s: float = 0.0,
     ) -> None:
@@ -72,13 +75,14 @@ class Pump:
         """Output that has left ``_output``, in the form in which it is sent."""
         self._input: list[bytes] = []
         self._input_bytes = 0
-        self._input_size = PieceSize()
+        self._input_size = PieceSize(bytes_max=input_bytes_max)
         """With large pieces, a slow owner would look stalled to the other side."""
         self._input_bytes_max = 0
         self._input_wanted = False
         self._input_due = False
         self._input_ended = False
         self._timer: asyncio.TimerHandle | None = None
+        self._file_check: asyncio.TimerHandle | None = None
         self._resting = False
         self._reading = False
         self._writing = False
@@ -157,6 +161,16 @@ class Pump:
     def _queue(self, pieces: Sequence["memoryview | _FileRange"]) -> None:
         self._output += pieces
         self._run(self._write)
+        if self._file_check is None:
+            self._run(self._check_files)
+
+    def _check_files(self) -> None:
+        self._file_check = None
+        files = [piece for piece in self._output if isinstance(piece, _FileRange)]
+        for file in files:
+            file.require_open()
+        if files:
+            self._file_check = self._loop.call_later(FILE_CHECK_S, self._run, self._check_files)
 
     def _write(self) -> None:
         moved = 0
@@ -312,19 +326,19 @@ class _FileRange:
         return self._end - self.at
 
     def read(self) -> bytes:
-        content = os.pread(self._opened(), min(len(self), WRITE_BYTES), self.at)
+        content = os.pread(self.require_open(), min(len(self), WRITE_BYTES), self.at)
         if self.on_read is not None:
             self.on_read(content)
         return content
 
     def send_to(self, target: int) -> int:
-        return os.sendfile(target, self._opened(), self.at, min(len(self), TURN_BYTES))
+        return os.sendfile(target, self.require_open(), self.at, min(len(self), TURN_BYTES))
 
     def release(self) -> None:
         if self._descriptor is not None:
             os.close(self._descriptor)
 
-    def _opened(self) -> int:
+    def require_open(self) -> int:
         if self._descriptor is None or self._file.closed:
             raise OSError("the file is not open")
         return self._descriptor

@@ -274,7 +274,7 @@ class LfsReconciler:
         if file.upload:
             return
         with suppress(NodeError):  # a damaged copy is logged and queued for download
-            pieces = await self._copies.own(file, 0)
+            pieces = await self._copies.own(file, 0, fully=True)
             if pieces is not None:
                 async with aclosing(pieces):
                     async for piece in pieces:

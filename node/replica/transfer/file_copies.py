@@ -254,15 +254,17 @@ class FileCopies:
     # ------------------------------------------------------------ serving
 
     async def own(
-        self, file: LargeFile, offset: int
+        self, file: LargeFile, offset: int, *, fully: bool = False
     ) -> AsyncGenerator[bytes | Stored, None] | None:
         """Stream this node's copy of the file, or return ``None`` if there is none.
         The iterator raises ``NodeError``."""
-        return None if await self._store.lacking([file]) else self._watched(file, offset)
+        return None if await self._store.lacking([file]) else self._watched(file, offset, fully)
 
-    async def _watched(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
+    async def _watched(
+        self, file: LargeFile, offset: int, fully: bool
+    ) -> AsyncGenerator[bytes | Stored, None]:
         try:
-            async with aclosing(self._store.read(file, offset)) as pieces:
+            async with aclosing(self._store.read(file, offset, fully=fully)) as pieces:
                 async for piece in pieces:
                     yield piece
         except FileRefused:

@@ -22,7 +22,7 @@ from operator import attrgetter, itemgetter
 
 import structlog
 
-from node.common.bulk.piece_size import BYTES_MIN, PieceSize
+from node.common.bulk.piece_size import BYTES_MIN, PieceSize, unsent_bytes
 from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool
 from node.ports.stored import Stored
@@ -35,7 +35,7 @@ LEFT_BYTES = 64 * 1024
 
 READ_BYTES = BYTES_MIN
 """At ``PACE_BYTES_PER_S``, a reader has 8 s to consume this much. A fast reader gets larger pieces,
-but no more time for them, so that a stall is noticed as soon."""
+and is credited with them as it takes them."""
 
 GRACE_S = 2.0
 PACE_BYTES_PER_S = 32 * 1024
@@ -278,6 +278,9 @@ class AnswerReader:
         self._behind_s = 0.0
         """How far the reader was behind the required pace when it requested the last piece."""
         self._piece_bytes = 0
+        self._uncredited_bytes = 0
+        """How much of the current piece was unsent when the reader was last credited."""
+        self._unsent_bytes = unsent_bytes.get(None)
         self._size = PieceSize(clock.now)
         self._lately_bytes = QUICK_BYTES_PER_S * LATELY_S
         """A decaying sum of the bytes read, in which recent reads count most."""
@@ -293,6 +296,7 @@ class AnswerReader:
     async def __anext__(self) -> bytes | Stored | Waiting:
         if self._gave_way:
             raise TooSlow("the client read too slowly while other fetches were waiting")
+        self._piece_bytes = self._uncredited_bytes
         self._behind_s = self.behind_s
         self._lately_bytes = self.bytes_per_s * LATELY_S
         self._held_since = None
@@ -304,6 +308,7 @@ class AnswerReader:
         if not piece:
             raise StopAsyncIteration
         self.at += len(piece)
+        self._uncredited_bytes = len(piece)
         self._size.given(len(piece))
         self._piece_bytes = min(len(piece), READ_BYTES)
         self._lately_bytes += len(piece)
@@ -326,7 +331,22 @@ class AnswerReader:
 
     @property
     def slow(self) -> bool:
+        self._credit_progress()
         return self._held_since is not None and self.behind_s > GRACE_S
+
+    def _credit_progress(self) -> None:
+        """Counts what the client has taken of a large piece as a piece of its own."""
+        if self._held_since is None or self._unsent_bytes is None:
+            return
+        left = self._unsent_bytes()
+        taken = self._uncredited_bytes - left
+        if left and taken >= READ_BYTES:
+            self._piece_bytes = taken
+            self._behind_s = self.behind_s
+            self._lately_bytes = self.bytes_per_s * LATELY_S
+            self._held_since = self._clock.now()
+            self._piece_bytes = READ_BYTES
+            self._uncredited_bytes = left
 
     def evict(self) -> None:
         """Drops this reader because it delays others. Its next read raises an error."""

@@ -98,8 +98,11 @@ class DiskFiles:
             file, part, self._path(file.sha256), self._threads, self._spare_bytes
         )
 
-    def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
-        return OutgoingFile(self._path(file.sha256), file, offset, self._threads).pieces()
+    def read(
+        self, file: LargeFile, offset: int, *, fully: bool = False
+    ) -> AsyncGenerator[bytes | Stored, None]:
+        path = self._path(file.sha256)
+        return OutgoingFile(path, file, offset, self._threads, fully=fully).pieces()
 
     # ------------------------------------------------------------ removing
 

@@ -37,7 +37,10 @@ _DAMAGE = "this node's copy of the file is damaged"
 class OutgoingFile:
     """One read of one file."""
 
-    def __init__(self, path: Path, file: LargeFile, offset: int, threads: Threads) -> None:
+    def __init__(
+        self, path: Path, file: LargeFile, offset: int, threads: Threads, *, fully: bool
+    ) -> None:
+        self._fully = fully
         self._path = path
         self._file = file
         self._threads = threads
@@ -135,7 +138,8 @@ class OutgoingFile:
         Returns its content if that is a single piece, as a small file is."""
         first = self._read_to
         if first == 0:
-            self._check = Check(self._file, read_note(self._descriptor()))
+            note = b"" if self._fully else read_note(self._descriptor())
+            self._check = Check(self._file, note)
             # Any note makes it a fast check. It is compared with the first check, not the note.
             self._sent = Check(self._file, bytes(16))
         self._read_to, piece = self._read_step(first, size, self._check)

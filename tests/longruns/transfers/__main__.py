@@ -30,7 +30,7 @@ from tests.support.values.lfs import sha256_of_zeros
 from tests.support.waiting import wait
 
 NAME = "direct/transfers"
-PHASES = ("huge", "crowd", "tls", "disk")
+PHASES = ("huge", "crowd", "slowing", "tls", "disk")
 """The huge file comes first, because a process keeps the memory that it used for the crowd."""
 SETTINGS = {"GITQUORUM_PUSHES_MAX": "32", "GITQUORUM_CORES": "2"}
 """No push waits for a slot, and the thread pools have the same size on every machine."""
@@ -39,6 +39,8 @@ CROWD = {"download": 20, "clone": 5, "upload": 3, "push": 2}
 THREADS_MAX = 100
 """Pools keep their idle threads. One thread for each of a node's 150 clients would exceed this."""
 MEMORY_MB_MAX = 250
+CROWD_MEMORY_MB_MAX = 400
+"""About 1 MB for each client, above an idle node."""
 CLEANUP_S = 90
 """A node keeps the response to a fetch for a minute."""
 ARRIVAL_S = 0.03
@@ -128,6 +130,19 @@ class TransferRun:
         )
         yield from self._run(self._cases(behaviors, CROWD))
         _say(f"  peak memory: {self._peak_mb()} MB")
+        if self._peak_mb() >= CROWD_MEMORY_MB_MAX:
+            yield f"a node used {CROWD_MEMORY_MB_MAX} MB or more"
+
+    def slowing(self) -> Iterator[str]:
+        """A client begins to crawl when its pieces have reached their full size."""
+        file = File(96 * MIB)
+        file.send(Client(self._direct))
+        clients = [Client(route, Behavior.CRAWLS, fault_at=32 * MIB) for route in self._routes]
+        with futures.ThreadPoolExecutor() as pool:
+            runs = [pool.submit(file.receive, client) for client in clients]
+        for route, client, run in zip(self._routes, clients, runs, strict=True):
+            if run.exception() or not client.fired.is_set():
+                yield f"a {route.label} download that slows down: {run.exception()!r}"
 
     def tls(self) -> Iterator[str]:
         behaviors = (Behavior.UPDATES_KEYS, Behavior.FLIPS_RECORD)
@@ -177,7 +192,7 @@ class TransferRun:
         _say(f"  most threads: {self._threads_peak}")
         if self._threads_peak > THREADS_MAX:
             yield f"a node had more than {THREADS_MAX} threads"
-        # A node joins its threads, so one that is stuck in a transfer prevents the stop.
+        # A stuck transfer thread shows in its descriptors. Any other prevents the stop.
         endings = processes.stop(self._cluster.nodes, timeout_s=20)
         yield from (f"{node} {how}" for node, how in endings.items() if how != "stopped")
         for node in self._cluster.nodes:

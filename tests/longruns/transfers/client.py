@@ -1,5 +1,6 @@
 """An HTTPS client that misbehaves once a body has moved ``FAULT_AT`` bytes in either direction."""
 
+import select
 import socket
 import ssl
 import struct
@@ -19,6 +20,9 @@ FAULT_AT = 2 * 1024**2
 CRAWL_S = 40
 """Both durations exceed the default of ``body_timeout_s``. A crawl moves one piece a second."""
 STALL_S = 50
+DROPPED_S = 100
+"""A stalled sender waits this long to be dropped. The node counts only from when it has worked off
+the bytes before the stall, and it may take two periods of ``body_timeout_s``."""
 
 
 class Behavior(Enum):
@@ -58,13 +62,16 @@ class Route:
 class Client:
     """Makes one request."""
 
-    def __init__(self, route: Route, behavior: Behavior = Behavior.STEADY) -> None:
+    def __init__(
+        self, route: Route, behavior: Behavior = Behavior.STEADY, fault_at: int = FAULT_AT
+    ) -> None:
         self.fired = threading.Event()
         """Set once the behavior has had its effect."""
         self._route = route
         self._behavior = behavior
         self._moved_bytes = 0
         self._crawled_s = 0
+        self._fault_at = fault_at
 
     def request(
         self, method: str, path: str, headers: Mapping[str, object], body: Iterable[bytes] = ()
@@ -75,7 +82,7 @@ class Client:
                 self._tls = stack.enter_context(closing(self._connect(stack)))
                 self._tls.sendall(self._head(method, path, headers))
                 for piece in body:
-                    self._tls.sendall(self._misbehave(piece))
+                    self._tls.sendall(self._misbehave(piece, sending=True))
                 yield from self._receive()
                 if self._behavior is Behavior.UPDATES_KEYS:
                     self._confirm_key_update()
@@ -120,9 +127,9 @@ class Client:
             if response.length:
                 raise Failed(f"the last {response.length} bytes are missing")
 
-    def _misbehave(self, piece: bytes) -> bytes:
+    def _misbehave(self, piece: bytes, *, sending: bool = False) -> bytes:
         self._moved_bytes += len(piece)
-        if self._moved_bytes < FAULT_AT or self.fired.is_set():
+        if self._moved_bytes < self._fault_at or self.fired.is_set():
             return piece
         match self._behavior:
             case Behavior.STEADY:
@@ -132,6 +139,11 @@ class Client:
                 self._crawled_s += 1
                 if self._crawled_s == CRAWL_S:
                     self.fired.set()
+            case Behavior.STALLS if sending:
+                self.fired.set()
+                dropped = select.poll()
+                dropped.register(self._tls, select.POLLRDHUP)
+                dropped.poll(DROPPED_S * 1000)
             case Behavior.STALLS:
                 self.fired.set()
                 time.sleep(STALL_S)

@@ -21,13 +21,13 @@ SIZE_BYTES = 12 * 1024**2
 class File:
     """A new large file."""
 
-    def __init__(self) -> None:
-        self._content = os.urandom(SIZE_BYTES)
+    def __init__(self, size_bytes: int = SIZE_BYTES) -> None:
+        self._content = os.urandom(size_bytes)
         self.sha256 = sha256(self._content).hexdigest()
         self._path = f"info/lfs/objects/{self.sha256}"
 
     def send(self, client: Client) -> None:
-        headers = {"Content-Length": SIZE_BYTES}
+        headers = {"Content-Length": len(self._content)}
         list(client.request("PUT", self._path, headers, _pieces(self._content)))
 
     def receive(self, client: Client) -> None:

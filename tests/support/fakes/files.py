@@ -46,7 +46,9 @@ class MemoryFiles:
     async def begin(self, file: LargeFile) -> "_IncomingFile":
         return _IncomingFile(self, file)
 
-    async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
+    async def read(
+        self, file: LargeFile, offset: int, *, fully: bool = False
+    ) -> AsyncGenerator[bytes, None]:
         content = self.whole[file.sha256]
         if sha256(content).hexdigest() != file.sha256:
             del self.whole[file.sha256]

@@ -6,6 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
+from node.common.bulk.piece_size import unsent_bytes
 from node.ports.errors import Busy, DiskFull, FetchFailed
 from node.service.read import shared_fetches
 from node.service.read.shared_answer import (
@@ -474,3 +475,20 @@ async def test_a_reader_is_dropped_if_it_reads_a_shared_response_too_slowly() ->
     assert await read(node.fetch("same", git)) == whole(git)
     with pytest.raises(Busy, match="read too slowly"):
         await anext(stalled)
+
+
+@simulated
+async def test_a_reader_that_slows_down_within_a_large_piece_is_judged_by_its_progress() -> None:
+    left = 0
+    unsent_bytes.set(lambda: left)
+    reader = Node(turns=1).fetch("a", Git(12 * MEMORY_BYTES // PIECE_BYTES))
+    await asyncio.sleep(1)
+    while left < 2 * MEMORY_BYTES:
+        left = len(await anext(reader))
+    for _ in range(30):
+        await asyncio.sleep(1)
+        left -= PACE_BYTES_PER_S
+        assert not reader.slow
+    await asyncio.sleep(11)
+    assert reader.slow
+    await reader.aclose()

@@ -142,6 +142,15 @@ async def test_a_damaged_file_is_never_served_in_full(files: DiskFiles, tmp_path
     assert await read(files, 5) == LOGO[5:]
 
 
+async def test_a_full_check_does_not_trust_the_note(
+    files: DiskFiles, fully_checked: list[int]
+) -> None:
+    await put(files)
+    fully_checked.clear()
+    assert await chunks_of(as_bytes(files.read(FILE, 0, fully=True))) == LOGO
+    assert sum(fully_checked) == len(LOGO)
+
+
 async def test_the_sha256_of_an_upload_is_not_computed_again(
     files: DiskFiles, fully_checked: list[int]
 ) -> None:
