@@ -1,9 +1,9 @@
 """Reads ``/snapshots`` from one node over one connection, with a few retries if the node is busy or
 unresponsive."""
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from http import HTTPStatus
 from tempfile import SpooledTemporaryFile
 from typing import TypeVar
@@ -13,6 +13,7 @@ import msgspec
 from node.answers.nodes import Health
 from node.backup.backup_set import BackupSet, Creation
 from node.backup.proof import value_in
+from node.backup.read_ahead import Read, reading_ahead
 from node.client.copies import all_copies, copies
 from node.client.disk_map import DiskMap, temporary_writes
 from node.client.errors import CommandError, Exit
@@ -237,29 +238,16 @@ class Source:
     def copy(self, repository: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         """Copies a pack and its index.
         Returns False if the node has replaced the pack, or if the node's copy is damaged."""
-
-        def store(answer: Response) -> bool:
-            parts = (
-                (pack.size_bytes, "pack", pack.sha256),
-                (pack.index_size_bytes, "idx", pack.index_sha256),
-            )
-            for size, kind, digest in parts:
-                received = folder.put(_pieces(answer, size), kind, digest, size)
-                if received != digest:
-                    return False
-            return not answer.read()
-
+        parts = (
+            (pack.size_bytes, "pack", pack.sha256),
+            (pack.index_size_bytes, "idx", pack.index_sha256),
+        )
+        store = partial(_store, parts, folder)
         return bool(self._find(f"/{repository}/packs/{pack.name}", repository, store))
 
     def copy_file(self, repository: RepoId, file: LargeFile, folder: BackupSet) -> bool:
         """Copies a large file. Returns whether it arrived intact."""
-
-        def store(answer: Response) -> bool:
-            received = folder.put(
-                _pieces(answer, file.size_bytes), "lfs", file.sha256, file.size_bytes
-            )
-            return received == file.sha256 and not answer.read()
-
+        store = partial(_store, [(file.size_bytes, "lfs", file.sha256)], folder)
         return bool(self._find(f"/{repository}/files/{file.sha256}", repository, store))
 
     def _find(self, path: str, repository: RepoId, read: Callable[[Response], Got]) -> Got | None:
@@ -289,9 +277,18 @@ class Source:
             return read(answer)
 
 
-def _pieces(answer: Response, size: int) -> Iterator[bytes]:
+def _store(parts: Sequence[tuple[int, str, str]], folder: BackupSet, answer: Response) -> bool:
+    """Returns whether the answer consists of files with these sizes, kinds and digests."""
+    with reading_ahead(answer.read, sum(size for size, _, _ in parts)) as read:
+        for size, kind, digest in parts:
+            if folder.put(_pieces(read, size), kind, digest, size) != digest:
+                return False
+        return not read(1)
+
+
+def _pieces(read: Read, size: int) -> Iterator[bytes]:
     while size:
-        piece = answer.read(min(size, BLOCK_BYTES))
+        piece = read(min(size, BLOCK_BYTES))
         if not piece:
             return
         yield piece
