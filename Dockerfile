@@ -16,7 +16,7 @@ RUN set -e; need=''; \
     mkdir /data; chown 10001:0 /data; chmod 2770 /data
 
 # The locked dependencies, every one checked by its hash: a layer that changes with the lock file only.
-# botocore only signs requests here. Its 24 MB of descriptions of Amazon's services stay out.
+# Of botocore's 24 MB of descriptions of Amazon's services, only those of S3 and of the token service stay.
 # dulwich only encodes objects, so its commands stay out too.
 # Several wheels ship their libraries with debugging information. binutils removes it, and stays in this stage.
 FROM base AS dependencies
@@ -27,7 +27,9 @@ RUN python3 -m venv --without-pip /opt/gitquorum \
  && python3 -m pip --python /opt/gitquorum/bin/python install --disable-pip-version-check --quiet --no-cache-dir \
         --require-hashes --only-binary :all: --requirement /tmp/requirements-runtime.lock \
  && cd /opt/gitquorum/lib/python3*/site-packages \
- && rm -r botocore/data dulwich/porcelain dulwich/tests dulwich/cli.py dulwich/__pycache__/cli.* /opt/gitquorum/bin/dul* \
+ && find botocore/data -mindepth 1 -maxdepth 1 -type d ! -name s3 ! -name sts -exec rm -r {} + \
+ && gzip -n botocore/data/endpoints.json \
+ && rm -r dulwich/porcelain dulwich/tests dulwich/cli.py dulwich/__pycache__/cli.* /opt/gitquorum/bin/dul* \
  && find . -name '*.so' -exec strip --strip-debug {} +
 
 # The wheel, built once, with a locked build backend; installed beside the dependencies, to be a small layer of its own.

@@ -61,6 +61,8 @@ def pytest_configure() -> None:
             os.environ.setdefault("PYTEST_DEBUG_TEMPROOT", "/dev/shm")
     # No test may find a real node in this machine's /srv/gitquorum.
     os.environ["GITQUORUM_SYSTEM_ROOT"] = "/nonexistent"
+    # Nor may it ask a cloud's metadata service.
+    os.environ["AWS_EC2_METADATA_DISABLED"] = "true"
     processors = structlog.get_config()["processors"]
     console = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
     structlog.configure(processors=[*processors[:-1], console])

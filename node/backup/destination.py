@@ -27,6 +27,10 @@ class Destination:
     credentials: CredentialSource = field(default_factory=CredentialSource)
     options: tuple[str, ...] = ()
     """The options that a printed command needs to reach this destination. None is a secret."""
+    virtual_host: bool = False
+    """Whether the bucket's name goes into the host name rather than into the path."""
+    ca: str = field(default="", repr=False)
+    """Certificates in PEM that are trusted in addition to the system's."""
 
     def __post_init__(self) -> None:
         if is_url(self.name) and not _BUCKET.fullmatch(self.name):

@@ -94,6 +94,17 @@ class StoreOptions:
             help="An AWS credentials file. Default: AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY.",
         ),
     ] = None
+    s3_role: Annotated[
+        bool,
+        typer.Option("--s3-role", help="Use the role of this machine or pod instead of a key."),
+    ] = False
+    s3_virtual_host: Annotated[
+        bool,
+        typer.Option(
+            "--s3-virtual-host",
+            help="Put the bucket's name before the endpoint's host name, not in the path.",
+        ),
+    ] = False
 
     @property
     def arguments(self) -> tuple[str, ...]:
@@ -105,7 +116,12 @@ class StoreOptions:
             "--s3-credentials": self.s3_credentials,
         }
         words = [word for option, value in values.items() if value for word in (option, str(value))]
-        return (*words, "--no-encryption") if self.no_encryption else tuple(words)
+        flags = {
+            "--s3-role": self.s3_role,
+            "--s3-virtual-host": self.s3_virtual_host,
+            "--no-encryption": self.no_encryption,
+        }
+        return (*words, *(flag for flag, is_given in flags.items() if is_given))
 
 
 @dataclass(frozen=True, slots=True)

@@ -98,20 +98,17 @@ def test_modules_are_precompiled_so_that_a_read_only_container_starts_fast(image
     assert compiled == []
 
 
-def test_s3_request_signing_works_although_the_image_omits_botocores_data_files(image: str) -> None:
+def test_the_image_has_those_of_botocores_data_files_that_a_bucket_needs(image: str) -> None:
     script = (
-        "from node.storage.s3.client import AWSRequest, SigV4Auth\n"
-        "from node.storage.s3.credentials import Credentials\n"
-        "SigV4Auth(Credentials('a', 'b'), 's3', 'c').add_auth(request := AWSRequest('GET', "
-        "'https://d/e'))\n"
-        "print(request.headers['Authorization'])"
+        "from botocore import UNSIGNED\n"
+        "from node.storage.s3.operations import BucketAddress, Operations\n"
+        "from node.storage.s3.role import Config, Role\n"
+        "Role('eu-west-1')._client('sts', Config(signature_version=UNSIGNED))\n"
+        "operations = Operations(BucketAddress('files', 'eu-west-1'))\n"
+        "print(operations.request('GetObject', {'Key': 'a'}).url)"
     )
-    assert (
-        "Signature="
-        in docker(
-            "run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script
-        ).out
-    )
+    done = docker("run", "--rm", "--network", "none", "--entrypoint", "python", image, "-c", script)
+    assert done.out.strip() == "https://s3.eu-west-1.amazonaws.com/files/a"
 
 
 def test_every_library_loads_although_the_image_omits_its_debugging_information(image: str) -> None:

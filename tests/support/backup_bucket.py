@@ -17,7 +17,7 @@ def backup_bucket():
     with (
         bucket() as server,
         patch.dict(os.environ, server.environment),
-        patch("node.backup.stores.bucket.RETRY_PAUSES_S", (0,) * 5),
+        patch.multiple("node.backup.stores.bucket", RETRY_PAUSES_S=(0,) * 5, OUTAGE_S=0),
     ):
         server.put_at = None
         server.page = 1000

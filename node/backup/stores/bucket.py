@@ -15,16 +15,18 @@ from collections import deque
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
+from io import BytesIO
 from typing import Any, TypeVar
-from xml.etree import ElementTree
-from xml.sax.saxutils import escape
 
+from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
 from node.backup.stores.store import MARKERS, Entry, Write
 from node.client.disk_map import DiskMap
-from node.ports.errors import BucketFailed, BucketRefused
-from node.storage.s3.client import Answer, S3Client
+from node.client.progress import Progress, request_reporter
+from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable
+from node.storage.s3.client import Retries, S3Client
 from node.storage.s3.credentials import BucketCredentials
+from node.storage.s3.operations import BucketAddress, Fields
 
 PART_BYTES = 8 * 1024**2
 """S3 needs at least 5 MiB in each part but the last."""
@@ -32,8 +34,7 @@ PARTS_MAX = 9000
 """S3 allows 10,000. The rest is a margin, because the size of an encrypted file is an estimate."""
 PARTS_AT_ONCE = 4
 RETRY_PAUSES_S = (0.2, 1.0, 3.0, 6.0, 12.0)
-
-_IF_NEW = {"If-None-Match": "*"}
+OUTAGE_S = 600.0
 
 Result = TypeVar("Result")
 
@@ -46,10 +47,12 @@ class BucketStore:
     def __init__(self, destination: Destination) -> None:
         name, _, prefix = destination.name.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
-        credentials = BucketCredentials(destination.credentials, "--s3-credentials", "set new ones")
-        self._client = S3Client(
-            destination.endpoint, destination.region, name, credentials, RETRY_PAUSES_S
+        address = BucketAddress(
+            name, destination.region, destination.endpoint, destination.virtual_host, destination.ca
         )
+        credentials = BucketCredentials(destination.credentials, "--s3-credentials", "set new ones")
+        retries = Retries(RETRY_PAUSES_S, OUTAGE_S, Progress(request_reporter()).report)
+        self._client = S3Client(address, credentials, retries)
         self._sizes: DiskMap[str, int] | None = None
         self._loop = _Loop()
 
@@ -91,12 +94,10 @@ class BucketStore:
 
     def read(self, name: str) -> Iterator[bytes]:
         first = self._loop.run(self._range(name, 0))
-        if first.status == 416:  # an empty object has no first byte
-            return
         size = _size_of(first, 0)
-        yield first.body
+        yield first["Body"]
         starts = iter(range(PART_BYTES, size, PART_BYTES))
-        ahead: deque[tuple[int, Future[Answer]]] = deque()
+        ahead: deque[tuple[int, Future[Fields]]] = deque()
         try:
             while True:
                 while len(ahead) < PARTS_AT_ONCE and (start := next(starts, None)):
@@ -107,17 +108,18 @@ class BucketStore:
                 answer = future.result()
                 if _size_of(answer, start) != size:
                     raise BucketFailed(f"{name} has changed during the download")
-                yield answer.body
+                yield answer["Body"]
         finally:
             for _, future in ahead:
                 future.cancel()
 
-    async def _range(self, name: str, start: int) -> Answer:
-        wanted = {"Range": f"bytes={start}-{start + PART_BYTES - 1}"}
-        key = self._prefix + name
+    async def _range(self, name: str, start: int) -> Fields:
+        wanted = f"bytes={start}-{start + PART_BYTES - 1}"
         try:
-            return await self._client.call("GET", key, wanted, expected=(200, 206, 416))
+            return await self._client.call("GetObject", Key=self._prefix + name, Range=wanted)
         except BucketRefused as error:
+            if error.status == 416:  # an empty object has no first byte
+                return {"Body": b""}
             if error.code == "NoSuchKey":
                 raise FileNotFoundError(name) from error
             raise
@@ -133,10 +135,13 @@ class BucketStore:
         except BucketRefused as error:
             # A store may refuse to overwrite before it checks the condition. A repeated request
             # also finds its multipart upload gone, if the first one has completed it.
-            may_exist = error.status == 403 or error.code == "NoSuchUpload"
+            is_lost = error.status == 409 or error.code == "NoSuchUpload"
+            may_exist = error.status == 403 or is_lost
             if error.status == 412 or (may_exist and self._look_up(name)):
                 self._note(name, self._look_up(name))
                 raise FileExistsError(name) from error
+            if is_lost:
+                raise _UploadLost(str(error)) from error
             raise
         self._note(name, Entry(name, upload.size_bytes, 0))
 
@@ -148,13 +153,17 @@ class BucketStore:
             self._sizes[name] = entry.size_bytes
 
     def overwrite(self, name: str, content: bytes) -> None:
-        self._loop.run(self._client.call("PUT", self._prefix + name, body=content))
+        self._loop.run(self._client.call("PutObject", Key=self._prefix + name, Body=content))
 
     def mark(self, marker: str, instead_of: str) -> None:
         self.overwrite(marker, b"")
 
     def delete(self, name: str) -> None:
-        self._loop.run(self._client.call("DELETE", self._prefix + name, expected=(200, 204, 404)))
+        try:
+            self._loop.run(self._client.call("DeleteObject", Key=self._prefix + name))
+        except BucketRefused as error:
+            if error.status != 404:
+                raise
         if self._sizes is not None:
             self._sizes.pop(name, None)
 
@@ -172,6 +181,11 @@ class BucketStore:
         self._loop.stop(self._client.close())
 
 
+class _UploadLost(Overtaken, BucketUnavailable):
+    """The bucket has discarded the parts, as it does if the name is deleted during the upload.
+    A run starts over, and sends the file again."""
+
+
 class _Upload:
     """Sends one object: in a single request, or as a multipart upload once it outgrows a part."""
 
@@ -181,36 +195,35 @@ class _Upload:
         self._loop = loop
         self._key = key
         self._part_bytes = part_bytes
-        self._pieces: list[bytes] = []
-        self._waiting_bytes = 0
+        self._waiting = BytesIO()
         self._id = ""
-        self._parts: list[Future[Answer]] = []
+        self._parts: list[Future[Fields]] = []
 
     def write(self, piece: bytes) -> None:
         rest = piece
-        while self._waiting_bytes + len(rest) > self._part_bytes:
-            room = self._part_bytes - self._waiting_bytes
-            self._pieces.append(rest[:room])
+        while self._waiting.tell() + len(rest) > self._part_bytes:
+            room = self._part_bytes - self._waiting.tell()
+            self._waiting.write(rest[:room])
             rest = rest[room:]
             self._send_part()
-        self._pieces.append(rest)
-        self._waiting_bytes += len(rest)
+        self._waiting.write(rest)
         self.size_bytes += len(piece)
 
     def finish(self, *, retry: bool) -> None:
         if not self._id:
-            self._loop.run(self._client.call("PUT", self._key, _IF_NEW, self._take(), retry=retry))
+            self._call("PutObject", Body=self._take(), IfNoneMatch="*", retry=retry)
             return
         self._send_part()
-        tags = (escape(part.result().headers.get("ETag", "")) for part in self._parts)
-        parts = "".join(
-            f"<Part><PartNumber>{number}</PartNumber><ETag>{tag}</ETag></Part>"
-            for number, tag in enumerate(tags, 1)
-        )
-        body = f"<CompleteMultipartUpload>{parts}</CompleteMultipartUpload>".encode()
-        query = {"uploadId": self._id}
-        self._loop.run(
-            self._client.call("POST", self._key, _IF_NEW, body, query=query, retry=retry)
+        parts = [
+            {"PartNumber": number, "ETag": part.result().get("ETag", "")}
+            for number, part in enumerate(self._parts, 1)
+        ]
+        self._call(
+            "CompleteMultipartUpload",
+            UploadId=self._id,
+            MultipartUpload={"Parts": parts},
+            IfNoneMatch="*",
+            retry=retry,
         )
         self._id = ""
 
@@ -219,18 +232,15 @@ class _Upload:
         for part in self._parts:
             part.cancel()
         if self._id:
-            query = {"uploadId": self._id}
             with suppress(BucketFailed):
-                self._loop.run(
-                    self._client.call(
-                        "DELETE", self._key, query=query, expected=(204,), retry=False
-                    )
-                )
+                self._call("AbortMultipartUpload", UploadId=self._id, retry=False)
+
+    def _call(self, operation: str, **parameters: Any) -> Fields:
+        return self._loop.run(self._client.call(operation, Key=self._key, **parameters))
 
     def _take(self) -> bytes:
-        content = b"".join(self._pieces)
-        self._pieces = []
-        self._waiting_bytes = 0
+        content = self._waiting.getvalue()
+        self._waiting = BytesIO()
         return content
 
     def _send_part(self) -> None:
@@ -238,17 +248,17 @@ class _Upload:
         self._id = self._id or self._begin()
         if len(self._parts) >= PARTS_AT_ONCE:
             self._parts[-PARTS_AT_ONCE].result()
-        query = {"partNumber": str(len(self._parts) + 1), "uploadId": self._id}
-        sending = self._client.call("PUT", self._key, body=self._take(), query=query)
+        number = len(self._parts) + 1
+        sending = self._client.call(
+            "UploadPart", Key=self._key, UploadId=self._id, PartNumber=number, Body=self._take()
+        )
         self._parts.append(self._loop.start(sending))
 
     def _begin(self) -> str:
-        answer = self._loop.run(self._client.call("POST", self._key, query={"uploads": ""}))
-        with suppress(ElementTree.ParseError):
-            found = ElementTree.fromstring(answer.body).findtext("{*}UploadId")
-            if found:
-                return found
-        raise BucketFailed("the bucket does not start a multipart upload")
+        found = self._call("CreateMultipartUpload").get("UploadId")
+        if not found:
+            raise BucketFailed("the bucket does not start a multipart upload")
+        return str(found)
 
 
 class _Loop:
@@ -282,13 +292,13 @@ class _Loop:
             self._thread.join()
 
 
-def _size_of(answer: Answer, start: int) -> int:
+def _size_of(answer: Fields, start: int) -> int:
     """Returns the size of the object, if the answer has the part that was requested."""
-    if answer.status == 200 and start == 0 and len(answer.body) <= PART_BYTES:
-        return len(answer.body)
-    found = re.fullmatch(r"bytes (\d+)-\d+/(\d+)", answer.headers.get("Content-Range", ""))
+    if "ContentRange" not in answer and start == 0 and len(answer["Body"]) <= PART_BYTES:
+        return len(answer["Body"])
+    found = re.fullmatch(r"bytes (\d+)-\d+/(\d+)", answer.get("ContentRange", ""))
     if found and int(found[1]) == start:
         size = int(found[2])
-        if len(answer.body) == min(PART_BYTES, size - start):
+        if len(answer["Body"]) == min(PART_BYTES, size - start):
             return size
     raise BucketFailed("the bucket sent another range than the requested one")

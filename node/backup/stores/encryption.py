@@ -108,8 +108,8 @@ def new_secret() -> str:
 
 def secret_in(text: str) -> str | None:
     """Returns the secret in a file as ``age-keygen`` writes it, unless there is not exactly one."""
-    lines = {line.strip().upper() for line in text.splitlines()}
-    secrets = [line for line in lines if line and not line.startswith("#")]
+    lines = (line.partition("#")[0] for line in text.upper().splitlines())
+    secrets = list({line.strip().strip("\"'") for line in lines} - {""})
     try:
         return str(pyrage.x25519.Identity.from_str(secrets[0])) if len(secrets) == 1 else None
     except pyrage.IdentityError:

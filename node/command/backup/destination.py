@@ -15,6 +15,12 @@ from node.command.options import StoreOptions as StoreOptions
 from node.common.text.files import InvalidFile, read_text
 
 SECRET_VARIABLE = "GITQUORUM_BACKUP_SECRET"
+CA_BYTES_MAX = 8 * 1024
+"""About four certificates. A schedule stores them, and is written again with each of its runs."""
+
+_CERTIFICATE = re.compile(
+    r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
+)
 
 
 def destination_of(text: str, store: StoreOptions) -> Destination:
@@ -24,7 +30,7 @@ def destination_of(text: str, store: StoreOptions) -> Destination:
     name = Destination(text.rstrip("/")).name if is_url(text) else Destination.of(Path(text)).name
     secret = _secret(store)
     if not is_url(name):
-        if store.s3_endpoint or store.s3_region or store.s3_credentials:
+        if store != StoreOptions(store.secret_file, store.no_encryption):
             raise CommandError(
                 f"{name} is a folder, so the --s3 options do not apply; "
                 "write a bucket as s3://BUCKET/PREFIX",
@@ -38,8 +44,16 @@ def destination_of(text: str, store: StoreOptions) -> Destination:
             "gitquorum backup new-secret FILE",
             Exit.USAGE,
         )
+    endpoint = _endpoint(store)
     return Destination(
-        name, secret, _endpoint(store), _region(store), _credentials(store), store.arguments
+        name=name,
+        secret=secret,
+        endpoint=endpoint,
+        region=_region(store),
+        credentials=_credentials(store),
+        options=store.arguments,
+        virtual_host=store.s3_virtual_host or not endpoint,
+        ca="" if endpoint and endpoint.startswith("http:") else _private_ca(),
     )
 
 
@@ -105,6 +119,17 @@ def _is_plain_url(text: str) -> bool:
     return bool(has_address and re.fullmatch(r"https?://[\w.:/\[\]~-]+", text, re.ASCII))
 
 
+def _private_ca() -> str:
+    """Returns the certificates in ``SSL_CERT_FILE``, unless it is a bundle of many.
+    This process trusts the file in either case."""
+    try:
+        text = read_text(Path(_variable("SSL_CERT_FILE")), errors="replace")
+    except (OSError, InvalidFile):
+        return ""
+    certificates = "\n".join(_CERTIFICATE.findall(text))
+    return certificates if len(certificates) <= CA_BYTES_MAX else ""
+
+
 def _region(store: StoreOptions) -> str:
     region = store.s3_region or _variable("AWS_REGION", "AWS_DEFAULT_REGION") or DEFAULT_REGION
     if not re.fullmatch("[a-z0-9-]{1,64}", region):
@@ -114,6 +139,10 @@ def _region(store: StoreOptions) -> str:
 
 def _credentials(store: StoreOptions) -> CredentialSource:
     """As with AWS's own tools, keys in the environment precede a file that it names."""
+    if store.s3_role:
+        if store.s3_credentials:
+            raise CommandError("give either --s3-credentials or --s3-role", Exit.USAGE)
+        return CredentialSource(role_region=_region(store))
     access_key = _variable("AWS_ACCESS_KEY_ID")
     secret_key = _variable("AWS_SECRET_ACCESS_KEY")
     token = _variable("AWS_SESSION_TOKEN")
@@ -126,7 +155,7 @@ def _credentials(store: StoreOptions) -> CredentialSource:
     if not file:
         raise CommandError(
             "the bucket needs credentials: name a file with --s3-credentials, "
-            "or set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY",
+            "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or use --s3-role",
             Exit.USAGE,
         )
     return CredentialSource(

@@ -17,9 +17,10 @@ from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.storage.lfs.incoming import PIECE_BYTES
-from node.storage.s3.client import S3Client, error_code
+from node.storage.s3.client import Retries, S3Client
 from node.storage.s3.credential_source import CredentialSource
 from node.storage.s3.credentials import REFUSALS, BucketCredentials
+from node.storage.s3.operations import BucketAddress, Fields
 
 RETRY_PAUSES_S = (0.1, 0.4, 1.0)
 """They are short, because git-lfs waits for only 30 s."""
@@ -49,9 +50,8 @@ class S3Bucket:
         credentials = BucketCredentials(
             source, "lfs_credentials_file", "set new ones and restart the node"
         )
-        self._client = S3Client(
-            config.lfs_endpoint, config.lfs_region, name, credentials, RETRY_PAUSES_S
-        )
+        address = BucketAddress(name, config.lfs_region, config.lfs_endpoint)
+        self._client = S3Client(address, credentials, Retries(RETRY_PAUSES_S))
 
     async def check(self) -> None:
         """Probes the bucket. A healthy bucket is only read, because test writes would accumulate in
@@ -60,16 +60,16 @@ class S3Bucket:
             with suppress(BucketFailed):
                 return await self._read_probe()
         try:
-            async with self._client.request("PUT", self._key(_PROBE), _describing(_PROBE), b"0"):
+            async with self._client.stream("PutObject", b"0", **self._describing(_PROBE)):
                 pass
-            async with self._client.request(
-                "PUT", self._key(_MISMATCH), _describing(_MISMATCH), b"1", expected=(200, 400)
+            async with self._client.stream(
+                "PutObject", b"1", expected=(200, 400), **self._describing(_MISMATCH)
             ) as answer:
                 if answer.status == 400:
-                    code = await error_code(answer)
-                    if code in REFUSALS:
+                    refusal = await self._client.refusal("PutObject", answer)
+                    if refusal.code in REFUSALS:
                         # Such a refusal says nothing about checksums.
-                        raise self._client.refusal(answer, code)
+                        raise refusal.brief()
                 self.verifies = answer.status == 400
             await self._read_probe()
         except BucketFailed as error:
@@ -98,7 +98,7 @@ class S3Bucket:
                 raise
 
         try:
-            async with self._client.request("PUT", self._key(file), _describing(file), watched()):
+            async with self._client.stream("PutObject", watched(), **self._describing(file)):
                 pass
         except BucketFailed as error:
             if failures:
@@ -113,8 +113,8 @@ class S3Bucket:
         The bytes before ``offset`` are dropped."""
         if offset == file.size_bytes:
             return
-        async with self._client.request(
-            "GET", self._key(file), {"Range": f"bytes={offset}-"}, expected=(200, 206)
+        async with self._client.stream(
+            "GetObject", Key=self._key(file), Range=f"bytes={offset}-", expected=(200, 206)
         ) as answer:
             at = _first_byte(answer, offset)
             if answer.content_length != file.size_bytes - at:
@@ -128,14 +128,15 @@ class S3Bucket:
     async def has(self, file: LargeFile) -> bool:
         """A 403 counts as a missing file, as S3 sends it if ``s3:ListBucket`` is denied.
         ``check`` detects bad credentials."""
-        async with self._client.request(
-            "HEAD", self._key(file), expected=(200, 400, 403, 404)
+        async with self._client.stream(
+            "HeadObject", Key=self._key(file), expected=(200, 400, 403, 404)
         ) as answer:
             # An expired token gets 400, and the answer to HEAD has no error code.
             if answer.status in (400, 403):
                 await self.check()
             if answer.status == 400:
-                raise self._client.refusal(answer, await error_code(answer))
+                refusal = await self._client.refusal("HeadObject", answer)
+                raise refusal.brief()
             return answer.status == 200 and answer.content_length == file.size_bytes
 
     async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
@@ -147,7 +148,7 @@ class S3Bucket:
                         yield LargeFile(Digest(key[1]), entry.size_bytes, key[2])
 
     async def delete(self, file: LargeFile) -> None:
-        async with self._client.request("DELETE", self._key(file), expected=(200, 204)):
+        async with self._client.stream("DeleteObject", Key=self._key(file), expected=(200, 204)):
             pass
 
     async def close(self) -> None:
@@ -156,14 +157,14 @@ class S3Bucket:
     def _key(self, file: LargeFile) -> str:
         return f"{self._prefix}{file.sha256}/{file.upload}"
 
-
-def _describing(file: LargeFile) -> dict[str, str]:
-    """Returns the headers that give the size and hash of an upload."""
-    return {
-        "Content-Length": str(file.size_bytes),
-        "X-Amz-Content-SHA256": file.sha256,
-        "X-Amz-Checksum-SHA256": b64encode(bytes.fromhex(file.sha256)).decode(),
-    }
+    def _describing(self, file: LargeFile) -> Fields:
+        """Returns the arguments that give the key, size and hash of an upload."""
+        return {
+            "Key": self._key(file),
+            "ContentLength": file.size_bytes,
+            "ChecksumSHA256": b64encode(bytes.fromhex(file.sha256)).decode(),
+            "body_sha256": file.sha256,
+        }
 
 
 def _first_byte(answer: aiohttp.ClientResponse, offset: int) -> int:

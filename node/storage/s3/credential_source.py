@@ -6,10 +6,12 @@ from pathlib import Path
 
 @dataclass(frozen=True, slots=True)
 class CredentialSource:
-    """Either the keys themselves, or a file that has them."""
+    """The keys themselves, a file that has them, or the role of this machine or pod."""
 
     access_key: str = ""
     secret_key: str = field(default="", repr=False)
     session_token: str = field(default="", repr=False)
     file: Path | None = None
     profile: str = "default"
+    role_region: str = ""
+    """If it is set, the role is used. A pod gets its credentials in this region."""

@@ -1,11 +1,16 @@
 """Tests a backup folder in a fake bucket, without a cluster: transfers, faults, forgeries, and runs
 beside pruners."""
 
+import asyncio
 import gc
 import itertools
 import random
+import socket
+import sys
 import threading
+from dataclasses import replace
 from hashlib import sha256
+from unittest.mock import patch
 
 import msgspec
 import pyrage
@@ -15,12 +20,14 @@ from node.backup import Keep, new_secret, prune_backups, verify_backups
 from node.backup.backup_set import Backup, Saved, file_of
 from node.backup.concurrency import TOMBSTONE, Overtaken
 from node.backup.opening import reading, writing
+from node.backup.stores import bucket
+from node.backup.stores.bucket import OUTAGE_S, RETRY_PAUSES_S
 from node.client.errors import CommandError, Exit
 from node.command.backup.listing import list_backups
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
-from tests.support.fakes.s3 import APPENDER
+from tests.support.fakes.s3 import APPENDER, Error
 from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 PART_BYTES = 100_000
@@ -32,6 +39,7 @@ def server(monkeypatch):
     monkeypatch.setattr("node.backup.stores.bucket.PART_BYTES", PART_BYTES)
     with backup_bucket() as server:
         server.part_bytes_min = PART_BYTES
+        server.wants_signed_headers = True
         yield server
 
 
@@ -128,6 +136,88 @@ def test_an_upload_to_a_bucket_that_has_stopped_reading_ends(server, monkeypatch
     gc.collect()  # a connection that was left open would raise a warning
 
 
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells what was delivered")
+def test_a_slow_link_is_not_taken_for_a_silent_one_in_either_direction(server, monkeypatch):
+    """The kernel accepts the whole upload at once, and each transfer outlasts the timeout."""
+    monkeypatch.setattr("node.backup.stores.bucket.PART_BYTES", 1024**2)
+    server.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32 * 1024)
+    content = random.randbytes(800_000)
+    with writing(destination(server, secret="")) as folder:
+        monkeypatch.setattr("node.storage.s3.client.SILENCE_S", 1.0)
+        server.piece_s = 0.03
+        file = put(folder, content)
+        assert folder.stored.local(file).read_bytes() == content
+    methods = [method for method, path in server.requests if path.endswith(file)]
+    assert methods.count("PUT") == 1
+
+
+@pytest.fixture
+def pauses_s(server, monkeypatch):
+    """Restores the real budget of retries, and records its pauses instead of waiting."""
+    pauses_s = []
+    sleep = asyncio.sleep
+
+    async def recorded(pause_s):
+        pauses_s.append(pause_s)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", recorded)
+    with patch.multiple(bucket, RETRY_PAUSES_S=RETRY_PAUSES_S, OUTAGE_S=OUTAGE_S):
+        yield pauses_s
+
+
+def test_minutes_of_503_only_delay_a_backup(server, pauses_s):
+    server.intercept = lambda *_: "overloaded" if sum(pauses_s) < 500 else None
+    assert back_up(destination(server), 1) == 1
+    assert sum(pauses_s) >= 500
+
+
+@pytest.mark.parametrize(("fault", "limit_s"), [("overloaded", 615), ("dropped", 25)])
+def test_retries_end_and_do_so_soon_if_the_server_has_never_answered(
+    server, pauses_s, fault, limit_s
+):
+    server.intercept = lambda *_: fault
+    with refused(Exit.UNAVAILABLE):
+        back_up(destination(server), 1)
+    assert limit_s - 15 <= sum(pauses_s) < limit_s
+
+
+def fail_to_complete_once(server, error):
+    def intercept(method, path):
+        is_due = method == "POST" and "uploadId" in path and not server.fired[error]
+        return error if is_due else None
+
+    server.intercept = intercept
+
+
+def test_an_upload_is_completed_again_after_an_error_with_status_200(server):
+    error = Error(200, "ServiceUnavailable")
+    fail_to_complete_once(server, error)
+    content = random.randbytes(2 * PART_BYTES)
+    with writing(destination(server)) as folder:
+        assert folder.stored.local(put(folder, content)).read_bytes() == content
+    assert server.fired[error] == 1
+
+
+@pytest.mark.parametrize("status", [200, 409])
+def test_a_run_starts_over_after_a_conflict_at_the_end_of_an_upload(server, status):
+    fail_to_complete_once(server, Error(status, "ConditionalRequestConflict"))
+    with writing(destination(server)) as folder, pytest.raises(Overtaken):
+        put(folder, random.randbytes(2 * PART_BYTES))
+    assert not server.uploads
+
+
+def test_a_bucket_can_be_addressed_by_its_host_name(server, monkeypatch):
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(
+        socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more)
+    )
+    endpoint = f"http://localhost:{server.server_port}"
+    back_up(replace(destination(server), endpoint=endpoint, virtual_host=True), 1)
+    assert ("PUT", "/git/backups/000001.json.age") in server.requests
+    assert sound_backups(destination(server)) == ["v1"]
+
+
 def test_a_listing_reads_one_object_for_each_backup(server):
     for version in range(3):
         back_up(destination(server), version)
@@ -161,6 +251,21 @@ def test_a_refused_backup_says_why_and_changes_nothing(server, change, fault, co
     with refused(code, words):
         back_up(destination(server, **change), 2)
     assert server.objects == before
+
+
+def test_a_refusal_quotes_the_server_and_blames_the_permission_that_it_names(server):
+    error = Error(403, "AccessDenied", "may not\nperform: kms:GenerateDataKey")
+    server.intercept = lambda method, _: error if method == "PUT" else None
+    with refused(Exit.FAILED, r'AccessDenied to kms:GenerateDataKey for .*"may not\\nperform'):
+        back_up(destination(server), 1)
+
+
+def test_an_archived_object_is_named(server):
+    back_up(destination(server), 1)
+    error = Error(403, "InvalidObjectState")
+    server.intercept = lambda _, path: error if ".snapshot" in path else None
+    with refused(Exit.FAILED, r"for git/files/.*\.snapshot\.age: the object is archived"):
+        sound_backups(destination(server))
 
 
 def test_a_bucket_that_ignores_conditional_writes_is_refused(server):

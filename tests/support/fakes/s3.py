@@ -1,5 +1,5 @@
 """A fake S3 server in a thread, with fault injection.
-It supports only the calls used by nodes and backups, and ignores signatures."""
+It supports only the calls used by nodes and backups, and checks only which headers are signed."""
 
 import itertools
 import re
@@ -12,11 +12,18 @@ from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from hashlib import md5, sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
-from typing import Any
+from io import BytesIO
+from typing import Any, NamedTuple
 from urllib.parse import parse_qs, urlsplit
 
 PAGE = 2
 APPENDER = "appender"
+
+
+class Error(NamedTuple):
+    status: int
+    code: str
+    message: str = ""
 
 
 class Bucket(ThreadingHTTPServer):
@@ -29,8 +36,8 @@ class Bucket(ThreadingHTTPServer):
 
     ``intercept`` is called with the method and the path before each request. It may block, and may
     return a fault for that request: "overloaded", "dropped" (before the request takes effect),
-    "unanswered" (after it has), "cut" (half of the answer) or "late error" (in a body with status
-    200). The access key ``APPENDER`` may neither delete nor overwrite."""
+    "unanswered" (after it has), "cut" (half of the answer), "late error" (in a body with status
+    200) or an ``Error``. The access key ``APPENDER`` may neither delete nor overwrite."""
 
     request_queue_size = 64
 
@@ -43,19 +50,23 @@ class Bucket(ThreadingHTTPServer):
         self.counter = itertools.count(1)
         self.uploads: dict[str, dict[int, bytes]] = {}
         self.requests: list[tuple[str, str]] = []
-        self.intercept: Callable[[str, str], str | None] = lambda method, path: None
+        self.intercept: Callable[[str, str], str | Error | None] = lambda method, path: None
         self.page = PAGE
         self.part_bytes_min = 5 * 1024**2
         self.conditional = True
+        self.wants_signed_headers = False
+        """Ceph 19.2.6 does. gitquorum 0.7.0 does not sign Content-Type."""
         self.lock = threading.Lock()
         self.fault = ""
         self.verifies = True
         self.overloaded = 0
         self.token: str | None = None
         self.range_start: Callable[[int], int | None] = lambda asked: asked
-        self.fired: Counter[str] = Counter()
+        self.fired: Counter[str | Error] = Counter()
         self.ended = threading.Event()
         self.slow_s = 2.0
+        self.piece_s = 0.0
+        """The time that each 16 KiB of a body take, in either direction."""
 
     @property
     def settings(self) -> dict[str, Any]:
@@ -110,20 +121,27 @@ class _Handler(BaseHTTPRequestHandler):
             return False
         server = self.server
         server.requests.append((self.command, self.path))
+        if self.headers["Host"].startswith("files."):
+            self.path = "/files" + self.path.replace("/?", "?", 1)
         self.fault = server.intercept(self.command, self.path)
         if self.fault:
             with server.lock:
                 server.fired[self.fault] += 1
         if self.fault == "dropped":
             return False
-        if server.overloaded > 0 or self.fault == "overloaded":
+        message = b""
+        if isinstance(self.fault, Error):
+            status = self.fault.status
+            code = self.fault.code.encode()
+            message = self.fault.message.encode()
+        elif server.overloaded > 0 or self.fault == "overloaded":
             server.overloaded = max(0, server.overloaded - 1)
             status = 503
             code = b"SlowDown"
         elif not re.match(r"/files([/?]|$)", self.path):
             status = 404
             code = b"NoSuchBucket"
-        elif self._exceeds_rights():
+        elif self._exceeds_rights() or self._has_unsigned_headers():
             status = 403
             code = b"AccessDenied"
         elif self.headers["X-Amz-Security-Token"] != server.token:
@@ -142,10 +160,21 @@ class _Handler(BaseHTTPRequestHandler):
         else:
             return True
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
-        self._answer(
-            status, b"" if self.command == "HEAD" else b"<Error><Code>%b</Code></Error>" % code
-        )
+        error = b"<Error><Code>%b</Code><Message>%b</Message></Error>" % (code, message)
+        self._answer(status, b"" if self.command == "HEAD" else error)
         return False
+
+    def _has_unsigned_headers(self) -> bool:
+        names = re.findall(r"(?m)^(content-type|x-amz-[\w-]+):", str(self.headers).lower())
+        signed = self.headers.get("Authorization", "")
+        return self.server.wants_signed_headers and any(name not in signed for name in names)
+
+    def _paced(self, size: int) -> Iterator[int]:
+        """Yields the sizes of a body's pieces, as fast as the link carries them."""
+        step = 16 * 1024 if self.server.piece_s else max(size, 1)
+        for start in range(0, size, step):
+            self.server.ended.wait(self.server.piece_s)
+            yield min(step, size - start)
 
     def _exceeds_rights(self) -> bool:
         """Follows the policy in ``docs/run/backup-buckets.md``."""
@@ -162,7 +191,7 @@ class _Handler(BaseHTTPRequestHandler):
         if server.strikes("slow"):
             server.ended.wait(server.slow_s)
         killed = server.strikes("killed")
-        content = self.rfile.read(size // 2 if killed else size)
+        content = b"".join(map(self.rfile.read, self._paced(size // 2 if killed else size)))
         if killed or len(content) < size:
             return
         content = _flipped(content) if server.strikes("damages") else content
@@ -201,7 +230,7 @@ class _Handler(BaseHTTPRequestHandler):
         if is_refused:
             self._answer(412, b"<Error><Code>PreconditionFailed</Code></Error>")
         else:
-            self._answer(200)
+            self._answer(200, b"<CompleteMultipartUploadResult/>" if self._query else b"")
 
     def do_POST(self) -> None:
         server = self.server
@@ -283,7 +312,9 @@ class _Handler(BaseHTTPRequestHandler):
             self.send_header(name, value)
         self.send_header("Content-Length", str(len(body)))
         self.end_headers()
-        self.wfile.write(body[: len(body) // 2] if self.fault == "cut" else body)
+        rest = BytesIO(body)
+        for size in self._paced(len(body) // 2 if self.fault == "cut" else len(body)):
+            self.wfile.write(rest.read(size))
 
     def log_message(self, *_: object) -> None:
         return None

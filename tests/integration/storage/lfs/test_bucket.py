@@ -18,6 +18,7 @@ from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.lfs import in_bucket
+from node.storage.s3.client import Retries
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, stream
@@ -30,6 +31,7 @@ LOGO = os.urandom(3_000_000)
 @pytest.fixture
 def server() -> Iterator[Bucket]:
     with bucket() as made:
+        made.wants_signed_headers = True
         yield made
 
 
@@ -111,7 +113,7 @@ async def test_uploads_are_verified_by_download_if_the_bucket_ignores_checksums(
 async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
     cluster, server, monkeypatch
 ):
-    monkeypatch.setattr(cluster[A].runtime.adapters.bucket._client, "_pauses_s", (0, 0))
+    monkeypatch.setattr(cluster[A].runtime.adapters.bucket._client, "_retries", Retries((0, 0)))
     await upload(cluster, A, b"logo")
     service = cluster[A].service
     config = cluster.config(A)
