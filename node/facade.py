@@ -15,6 +15,7 @@ from node.service.admin.mirrors import MirrorService
 from node.service.admin.restorations import Restorations
 from node.service.admin.sign_ins import SignIns
 from node.service.backups.schedules import BackupSchedules
+from node.service.backups.trials import BackupTrials
 from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
@@ -81,6 +82,7 @@ class Service:
     hooks: HookService
     mirrors: MirrorService
     backups: BackupSchedules
+    backup_trials: BackupTrials
     sign_ins: SignIns
     overview: NodeOverview
     nodes: NodeService

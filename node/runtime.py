@@ -103,6 +103,7 @@ from node.service.admin.sign_ins import SignIns
 from node.service.admin.token_removal import TokenRemoval
 from node.service.backups.scheduler import BackupScheduler
 from node.service.backups.schedules import BackupSchedules
+from node.service.backups.trials import BackupTrials
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.ignored_settings import IgnoredSettings
 from node.service.cluster.link_survey import LinkSurvey
@@ -219,6 +220,7 @@ class Runtime:
             git=git,
             admin=admin,
             housekeeping=housekeeping,
+            backup_runner=adapters.backups,
         )
         self.serving = _peer_service(
             base=base,
@@ -894,6 +896,7 @@ def _client_service(
     git: GitServices,
     admin: Administration,
     housekeeping: Housekeeping,
+    backup_runner: BackupRunner | None,
 ) -> Service:
     """Builds the services that only the API calls, and lists them with those of lower layers."""
     env, storage, cluster, activity = base.parts
@@ -1015,6 +1018,7 @@ def _client_service(
         hooks=hooks,
         mirrors=MirrorService(cluster, journal.levels, access, hooks, placement.hooks),
         backups=admin.backups,
+        backup_trials=BackupTrials(env.config.me, backup_runner),
         overview=NodeOverview(
             env=env,
             journal=journal,

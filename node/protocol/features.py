@@ -67,6 +67,7 @@ class Feature(Enum):
     BACKUP_SCHEDULES = 6, "backup schedules that the cluster stores and runs"
     PUSH_MIRRORS = 6, "push mirrors"
 
+    BUCKET_ACCESS = 7, "a role, a private CA or a virtual host in a backup schedule"
     DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
     RECORD_ARCHIVES = 7, "moving old access records out of the packs"
     TOKEN_REMOVAL = 7, "removing job tokens a week after they have expired"

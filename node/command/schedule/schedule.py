@@ -8,6 +8,7 @@ timer instead.
 import os
 import time
 from collections.abc import Container, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import replace
 from datetime import UTC, datetime
 from pathlib import Path
@@ -20,7 +21,7 @@ from node.answers.nodes import Health
 from node.backup import Destination, check_destination
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
-from node.client.rest import first_alive, get
+from node.client.rest import NodeSilent, first_alive, get
 from node.client.schedules import (
     PresentSchedule,
     present_schedule,
@@ -40,7 +41,7 @@ from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
 from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
 from node.command.schedule.removals import deleted_backups, dropped_retention, dropped_settings
-from node.command.schedule.secrets import secrets_of
+from node.command.schedule.secrets import secrets_of, storable
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
 from node.command.setup.machine import DryRun, machine_of, show_first
@@ -136,7 +137,8 @@ class _Command:
             check_folder(folder, self._home.folder)
             destination = replace(destination, name=str(folder))
         plan = options.plan(destination.name, node.id if folder else "")
-        refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", self._level())
+        level = self._level()
+        refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", level)
         if refusal:
             is_nightly = options == PlanOptions(at=options.at, keep=options.keep)
             if (
@@ -148,6 +150,7 @@ class _Command:
             self._set_timer(self._machine, folder, plan.keep["last"], options.at)
             return
 
+        destination = storable(destination, level)
         secrets = secrets_of(destination)
         present = present_schedule(self._url(), plan.node)
         if only is not None:
@@ -158,11 +161,17 @@ class _Command:
         # A mistake must not replace a working schedule.
         if not folder or (folder / "backups").exists():
             backups = check_destination(self._url(), destination, self._output)
-        if folder:
-            self._prepare(destination, folder)
-        schedule = set_schedule(
-            self._url(), plan, secrets, is_empty=not backups, basis=present.basis
-        )
+        try:
+            if folder:
+                self._prepare(destination, folder)
+            with self._output.waiting(f"waiting for a node to try {plan.destination} …"):
+                schedule = set_schedule(
+                    self._url(), plan, secrets, is_empty=not backups, basis=present.basis
+                )
+        except CommandError:
+            if folder:
+                self._reopen_scheduled_folder(plan)
+            raise
         if folder and self._machine:
             timer.remove_timer(self._machine)
         schedule = await_results(self._url, schedule, self._output)
@@ -208,7 +217,11 @@ class _Command:
         if plan.verify_days:
             steps.append(f"verify the backups now and every {plan.verify_days} days")
         steps.append(_keys_step(destination))
-        if not plan.node:
+        if destination.ca:
+            steps.append("let the nodes trust the certificates in SSL_CERT_FILE for this bucket")
+        if destination.credentials.role_region:
+            steps.append("let each node use the role of its machine or pod")
+        elif not plan.node:
             steps.append("store the bucket's credentials in the cluster, encrypted")
         elif self._machine:
             steps.append(f"give that folder to the user {service.USER}, which may restart the node")
@@ -221,6 +234,17 @@ class _Command:
         with service.alone():
             hand_over(destination, folder, self._home.folder)
             open_to_service(self._machine, folder, self._output)
+
+    def _reopen_scheduled_folder(self, refused: Plan) -> None:
+        """The node's unit allows only one folder, which must be that of the schedule in force."""
+        if self._machine is None:
+            return
+        with suppress(CommandError, NodeSilent), service.alone():
+            kept = present_schedule(self._url(), refused.node).report
+            if kept is None or kept["timer"]:
+                service.set_backup_access(None)
+            elif kept["destination"] != refused.destination:
+                open_to_service(self._machine, Path(kept["destination"]), self._output)
 
     def _set_timer(self, machine: MachineNode, folder: Path, keep: int, at: str) -> None:
         destination = Destination(str(folder))

@@ -2,12 +2,14 @@
 that runs the backup."""
 
 import asyncio
+from dataclasses import replace
 
 import msgspec
 
 from node.backup import CredentialSource, Destination
 from node.client.errors import CommandError, Exit
 from node.ports.errors import BucketFailed
+from node.protocol.features import Feature
 
 
 class _Secrets(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -16,19 +18,48 @@ class _Secrets(msgspec.Struct, frozen=True, omit_defaults=True):
     region: str = ""
     access_key: str = ""
     secret_key: str = ""
+    role: bool = False
+    virtual_host: bool = False
+    ca: str = ""
 
 
 def secrets_of(destination: Destination) -> str:
-    """Returns an empty string for a folder that is not encrypted.
-    Credentials are copied from their file, which other machines do not have.
-    Raises ``CommandError``."""
+    """Returns an empty string for a folder that is not encrypted. Credentials and certificates are
+    copied from their files, which other machines do not have. Raises ``CommandError``."""
     if destination.path:
         secrets = _Secrets(destination.secret)
         return msgspec.json.encode(secrets).decode() if destination.secret else ""
+    role = bool(destination.credentials.role_region)
+    access_key, secret_key = ("", "") if role else _permanent_keys(destination.credentials)
+    secrets = _Secrets(
+        secret=destination.secret,
+        endpoint=destination.endpoint,
+        region=destination.region,
+        access_key=access_key,
+        secret_key=secret_key,
+        role=role,
+        virtual_host=destination.virtual_host,
+        ca=destination.ca,
+    )
+    return msgspec.json.encode(secrets).decode()
+
+
+def storable(destination: Destination, level: int) -> Destination:
+    """Returns what every node at this level understands. Raises ``CommandError`` rather than drop
+    an option that the operator has given."""
+    refusal = Feature.BUCKET_ACCESS.refusal("a schedule with --s3-role or --s3-virtual-host", level)
+    if not refusal:
+        return destination
+    if destination.credentials.role_region or (destination.virtual_host and destination.endpoint):
+        raise CommandError(refusal, Exit.USAGE)
+    return replace(destination, virtual_host=False, ca="")
+
+
+def _permanent_keys(source: CredentialSource) -> tuple[str, str]:
     # Importing botocore would slow down every other use of this module.
     from node.storage.s3.credentials import BucketCredentials
 
-    credentials = BucketCredentials(destination.credentials, "--s3-credentials", "")
+    credentials = BucketCredentials(source, "--s3-credentials", "")
     try:
         keys = asyncio.run(credentials.current())
     except BucketFailed as error:
@@ -36,22 +67,25 @@ def secrets_of(destination: Destination) -> str:
     if keys.token:
         raise CommandError(
             "these credentials are temporary, so every scheduled backup would fail once they "
-            "expire: use an access key that needs no session token",
+            "expire: use an access key that needs no session token, or --s3-role",
             Exit.USAGE,
         )
-    secrets = _Secrets(
-        secret=destination.secret,
-        endpoint=destination.endpoint,
-        region=destination.region,
-        access_key=keys.access_key,
-        secret_key=keys.secret_key,
-    )
-    return msgspec.json.encode(secrets).decode()
+    return keys.access_key, keys.secret_key
 
 
 def destination_with(name: str, secrets: str) -> Destination:
     if not secrets:
         return Destination(name)
     found = msgspec.json.decode(secrets, type=_Secrets)
-    credentials = CredentialSource(access_key=found.access_key, secret_key=found.secret_key)
-    return Destination(name, found.secret, found.endpoint, found.region, credentials)
+    credentials = CredentialSource(
+        found.access_key, found.secret_key, role_region=found.region if found.role else ""
+    )
+    return Destination(
+        name=name,
+        secret=found.secret,
+        endpoint=found.endpoint,
+        region=found.region,
+        credentials=credentials,
+        virtual_host=found.virtual_host,
+        ca=found.ca,
+    )

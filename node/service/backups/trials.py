@@ -1,0 +1,34 @@
+"""Tries a schedule's destination before the schedule is stored.
+
+An operator's shell may have other CAs, proxies, roles and file permissions than a node. So the
+trial runs as a scheduled backup does, in a child of this node. It says nothing about other nodes.
+"""
+
+import asyncio
+
+from node.catalog.backup_schedules import Plan
+from node.ports.backups import BackupJob, BackupRunner
+from node.protocol.model.ids import NodeId
+
+TRIAL_S_MAX = 200.0
+"""The six timeouts of a silent bucket fit into it, and the command waits a little longer."""
+
+
+class BackupTrials:
+    def __init__(self, me: NodeId, runner: BackupRunner | None) -> None:
+        self._me = me
+        self._runner = runner
+        self._one_at_a_time = asyncio.Lock()
+
+    async def problem_with(self, plan: Plan, secrets: str) -> str:
+        """Returns an empty string if this node has written to the destination, and read from it."""
+        if plan.node not in ("", self._me):
+            return f"only {plan.node} can try its folder, so that node must be running"
+        if self._runner is None:
+            return f"{self._me} makes no backups"
+        try:
+            async with asyncio.timeout(TRIAL_S_MAX), self._one_at_a_time:
+                result = await self._runner.run(BackupJob("trial", plan, secrets, ()))
+        except TimeoutError:
+            return f"{self._me} could not write to {plan.destination} within {TRIAL_S_MAX:g} s"
+        return f"{self._me} cannot use the destination: {result.error}" if result.error else ""
