@@ -18,6 +18,7 @@ from node.backup.keys import saved_keys
 from node.backup.objects import objects_of
 from node.backup.opening import is_encrypted, reading, writing
 from node.backup.outcome import BackupOutcome
+from node.backup.probe import probe_destination
 from node.backup.prune import Pruned, prune_backups
 from node.backup.report import Report
 from node.backup.restore import restoring
@@ -53,6 +54,7 @@ __all__ = [
     "new_secret",
     "number_at",
     "objects_of",
+    "probe_destination",
     "prune_backups",
     "reading",
     "restoring",

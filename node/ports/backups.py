@@ -1,7 +1,7 @@
 """How a node makes and verifies scheduled backups."""
 
 from collections.abc import Sequence
-from typing import Protocol
+from typing import Literal, Protocol
 
 import msgspec
 
@@ -10,7 +10,7 @@ from node.common.platform.operator_files import BackupSchedule
 
 
 class BackupJob(msgspec.Struct, frozen=True):
-    task: Task
+    task: Task | Literal["trial"]
     plan: Plan
     secrets: str
     """What opens the destination, decrypted. Only the commands know its format."""

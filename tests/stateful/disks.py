@@ -142,6 +142,11 @@ class _QueuedBackups(BackupProcesses):
         super().__init__(config.private_key.parent, config.data_dir)
         self._jobs = jobs
 
+    async def run(self, job):
+        if job.task == "trial":  # it makes no request to a node, so it may block the event loop
+            return perform(job, Home(self._node_folder))
+        return await super().run(job)
+
     async def _run(self, job):
         result = asyncio.get_running_loop().create_future()
         self._jobs.append((job, self._node_folder, result))

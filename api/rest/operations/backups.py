@@ -64,9 +64,15 @@ class BackupRoutes:
         actor = request.state.who.name
         if new.restored:
             return await self._after(backups.restore(actor, new.plan, new.secrets))
-        return await self._after(
-            backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty, basis=new.basis)
-        )
+        return await self._after(self._set_after_trial(actor, new))
+
+    async def _set_after_trial(self, actor: str, new: _NewSchedule) -> None:
+        backups = self._service.backups
+        backups.check(new.plan)
+        failure = await self._service.backup_trials.problem_with(new.plan, new.secrets)
+        if failure:
+            raise problem("conflict", f"Nothing was changed: {failure}.")
+        await backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty, basis=new.basis)
 
     async def remove(self, request: Request, node: str = "") -> Response:
         return await self._after(self._service.backups.remove(request.state.who.name, _key(node)))

@@ -3,7 +3,14 @@
 from contextlib import ExitStack
 from dataclasses import replace
 
-from node.backup import BackupOutcome, Destination, Keep, make_backup, verify_backups
+from node.backup import (
+    BackupOutcome,
+    Destination,
+    Keep,
+    make_backup,
+    probe_destination,
+    verify_backups,
+)
 from node.client import trust
 from node.client.errors import CommandError, Exit
 from node.client.progress import Silent
@@ -37,6 +44,9 @@ def _result_of(job: BackupJob, home: Home) -> BackupResult:
             raise CommandError(
                 "the folder is missing or empty: mount its disk, or run schedule-backup again"
             )
+        if job.task == "trial":
+            probe_destination(destination)
+            return BackupResult()
         return _back_up(job, destination, home) if job.task == "backup" else _verify(destination)
     except (CommandError, NodeSilent, NodeError, OSError) as error:
         return BackupResult(error=str(error))

@@ -73,7 +73,7 @@ class BackupSchedules:
         self, actor: str, plan: Plan, secrets: str, *, is_empty: bool = False, basis: str = ""
     ) -> None:
         """Raises ``BasisChanged`` if ``basis`` is given, and is not that of the present plan."""
-        self._check(plan)
+        self.check(plan)
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
 
@@ -89,7 +89,7 @@ class BackupSchedules:
 
     async def restore(self, actor: str, plan: Plan, box: str) -> None:
         """Adopts a schedule from a backup, unless this cluster has its own."""
-        self._check(plan)
+        self.check(plan)
         await self.decrypt(box)
         restored = Schedule(plan, self._env.clock.wall_ms(), secrets=box, restored=True)
         await self.change(actor, plan.key, lambda own: own or restored)
@@ -127,7 +127,7 @@ class BackupSchedules:
     async def _keys(self) -> tuple[bytes, ...]:
         return await asyncio.to_thread(read_hook_keys, self._env.config.hook_key)
 
-    def _check(self, plan: Plan) -> None:
+    def check(self, plan: Plan) -> None:
         level = self._levels.current.active
         if refusal := Feature.BACKUP_SCHEDULES.refusal("a backup schedule", level):
             raise RecordRefused(refusal)

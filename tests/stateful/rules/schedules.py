@@ -3,6 +3,7 @@ reports a backup that was not completed, however much time passes and whichever 
 
 import time
 from pathlib import Path
+from unittest.mock import patch
 
 from tests.stateful.cluster import NODES
 from tests.stateful.model import Schedule
@@ -43,6 +44,18 @@ def miss_a_scheduled_backup(s):
     _note_run(s)
     require(max(_numbers(s)) > max(before), "the missed backup was not made up")
     s.cluster.must("backup", "verify", s.model.schedule.folder)
+
+
+@rule(1)
+def schedule_what_the_node_cannot_write(s):
+    """The command can write there. The cluster's check shows that the earlier schedule stays."""
+    s.cluster.start_node()
+    folder = s.cluster.folder / f"scheduled-{next(s.numbers)}"
+    failure = OSError("Read-only file system")
+    with patch("node.command.schedule.job.probe_destination", side_effect=failure):
+        result = s.cluster.operate("schedule-backup", folder)
+    require(result.code == 1, f"the exit code is {result.code}: {result.err}")
+    require(str(failure) in result.err, f"the cause is not named: {result.err}")
 
 
 @rule(1)
