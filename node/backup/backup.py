@@ -22,7 +22,7 @@ It only warns if the file was never uploaded, because the backup is then as comp
 """
 
 import shutil
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import closing, suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -85,6 +85,17 @@ class Copied:
     packs: int = 0
     files: int = 0
     size_bytes: int = 0
+
+
+@dataclass(frozen=True, slots=True)
+class _Copy:
+    """A snapshot whose packs are in the folder."""
+
+    register: Register
+    lines: Iterable[bytes]
+    """The snapshot as it is stored. It is empty if the repository has not changed."""
+    search: PointerSearch
+    lost_files: list[Digest]
 
 
 def make_backup(
@@ -375,59 +386,77 @@ class BackupRun:
                 self._missed.pop(name, None)
 
     def _save(self, name: RepoId) -> None:
-        """Saves one repository.
-        If a pack is gone, retries with a newer snapshot and reuses the packs already copied."""
-        before = self._saved.get(name)
-        failed = None
         self.incomplete.pop(name, None)
         self.never_uploaded.pop(name, None)
         self.unsearched.discard(name)
         self.unfinished.discard(name)
-        had = None
+
+        before = self._saved.get(name)
+        previous = None
         if before and self._folder.stored.can_reuse(file_of(before.snapshot, "snapshot")):
             if self._keep_unchanged(name, before):
                 return
             with suppress(Damaged):  # a damaged snapshot is copied again
-                had = saved_value(self._folder, name, before, self._source.signers)
+                previous = saved_value(self._folder, name, before, self._source.signers)
+
+        copy = self._copy(name, previous) if self._is_wanted(name) else None
+        if copy is None:
+            self._saved.pop(name, None)
+        else:
+            self._record(copy, before, previous)
+
+    def _copy(self, name: RepoId, previous: Register | None) -> _Copy | None:
+        """Copies the packs and large files of a repository, unless it does not exist.
+        If one is gone, retries with a newer snapshot and reuses what has been copied."""
+        last_unavailable = ""
         for _ in range(SNAPSHOTS_MAX):
-            found = self._source.snapshot(name, had) if self._is_wanted(name) else None
+            found = self._source.snapshot(name, previous)
             if found is None:
-                self._saved.pop(name, None)
-                return
-            register, content = found
+                return None
+            register, lines = found
             search = PointerSearch(self._folder, register)
-            pack = self._copy_packs(register, search)
-            files = [] if pack else self._copy_files(register)
-            lacking = pack or next(iter(files), "")
+
+            unavailable_pack = self._copy_packs(register, search)
+            if unavailable_pack:
+                if unavailable_pack == last_unavailable:
+                    raise CommandError(
+                        f"{name}: {unavailable_pack} is damaged on this node; repair it with: "
+                        f"gitquorum verify --id {name}"
+                    )
+                last_unavailable = unavailable_pack
+                continue
+
             # A lost large file must not prevent the backup of the commits.
-            if not lacking or (lacking == failed and not pack):
-                self._note_gaps(name, unfinished_command(register), files)
-                if _was_erased(register, since=before):
-                    self._recreated.add(name)
-                if content:
-                    snapshot = self._folder.put(content, "snapshot")
-                    self._saved[name] = Saved(register.position, snapshot)
-                searched = had if before and before.pointers_listed else None
-                listed, lacks = self._search_pointers(register, searched, search)
-                creation = before.creation if before and not content else None
-                outline = None
-                if not self._folder.plain_path:
-                    outline = replace(Outline.of(register), never_uploaded=lacks)
-                self._saved[name] = replace(
-                    self._saved[name],
-                    pointers_listed=listed,
-                    creation=creation or self._creation(register),
-                    outline=outline,
-                )
-                return
-            if lacking == failed:
-                raise CommandError(
-                    f"{name}: {lacking} is damaged on this node; repair it with: "
-                    f"gitquorum verify --id {name}"
-                )
-            failed = lacking
+            lost_files = self._copy_files(register)
+            if not lost_files or lost_files[0] == last_unavailable:
+                return _Copy(register, lines, search, lost_files)
+            last_unavailable = lost_files[0]
         raise CommandError(
             f"cannot back up {name}: its packs are being replaced faster than they can be copied"
+        )
+
+    def _record(self, copy: _Copy, before: Saved | None, previous: Register | None) -> None:
+        """Stores the snapshot, and replaces the entry ``before``, whose value is ``previous``."""
+        register = copy.register
+        name = register.repository
+        self._note_gaps(name, unfinished_command(register), copy.lost_files)
+        if _was_erased(register, since=before):
+            self._recreated.add(name)
+
+        if before and not copy.lines:
+            saved = before
+        else:
+            saved = Saved(register.position, self._folder.put(copy.lines, "snapshot"))
+        searched = previous if before and before.pointers_listed else None
+        pointers_listed, never_uploaded = self._search_pointers(register, searched, copy.search)
+        outline = None
+        if not self._folder.plain_path:
+            outline = replace(Outline.of(register), never_uploaded=never_uploaded)
+        self._saved[name] = replace(
+            saved,
+            pointers_listed=pointers_listed,
+            creation=saved.creation or self._creation(register),
+            outline=outline,
         )
 
     def _keep_unchanged(self, name: RepoId, before: Saved) -> bool:
