@@ -169,7 +169,8 @@ def _only_copies(folder: BackupSet) -> Iterator[Protected]:
     for number, backup in folder.newest_first():
         if backup.only_copies is not None:
             for copy in folder.only_copies(backup):
-                yield from (Protected.of(copy), Protected(number, copy.name, "lists only copies"))
+                yield Protected.of(copy)
+                yield Protected(number, copy.name, "lists only copies")
             return
 
 
@@ -187,18 +188,21 @@ def _last_complete(
     """Finds the last complete copy of each repository that the newest backup has only in part. A
     restore or a recovery may have changed its ID, and a rename its name, so either identifies
     it."""
-    keys = {
-        *newest.missed,
-        *(key for key in newest.repositories if not _is_complete(folder, newest, key)),
-    }
-    wanted = {key: newest.key_of(key) for key in keys}
-    for number, backup in folder.newest_first() if wanted else ():
-        if number in earlier and wanted:
-            names = {name: key for key, name in wanted.items()}
-            for key in backup.repositories:
-                sought = key if key in wanted else names.get(backup.key_of(key))
-                if sought in wanted and _is_complete(folder, backup, key):
-                    yield Protected(number, wanted.pop(sought), "incomplete")
+    partial = (key for key in newest.repositories if not _is_complete(folder, newest, key))
+    wanted = {key: newest.key_of(key) for key in (*newest.missed, *partial)}
+    if not wanted:
+        return
+    for number, backup in folder.newest_first():
+        if number not in earlier:
+            continue
+        ids_by_name = {name: key for key, name in wanted.items()}
+        for key in backup.repositories:
+            sought = key if key in wanted else ids_by_name.get(backup.key_of(key))
+            if sought in wanted and _is_complete(folder, backup, key):
+                name = wanted.pop(sought)
+                yield Protected(number, name, "incomplete")
+        if not wanted:
+            return
 
 
 def _is_complete(folder: BackupSet, backup: Backup, key: RepoId) -> bool:
