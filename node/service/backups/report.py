@@ -95,7 +95,7 @@ def _completion(run: ScheduledRun, age: float) -> str:
     if run.task == "verification":
         return f"the last verification passed {when}"
     name = f"backup {run.number}" if run.number else "the last backup"
-    return f"{name} was completed by {run.node} {when}"
+    return f"{name} was completed {when}, by {run.node}"
 
 
 def _ago(seconds: float) -> str:

@@ -131,7 +131,7 @@ async def test_one_node_makes_the_backup_and_all_report_it_only_when_it_is_compl
         await cluster.reaches("ok", task="verification")
         assert [job.task for _, job in cluster.jobs] == ["backup", "verification"]
         for node in cluster.nodes:
-            assert cluster.shown(node)["detail"].startswith("backup 1 was completed by node-1")
+            assert cluster.shown(node)["detail"] == "backup 1 was completed just now, by node-1"
             assert 60 <= cluster.metrics(node)["backup_age_seconds"] < 90
             assert cluster.metrics(node)["backup_unverified"] == 0
 
