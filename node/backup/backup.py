@@ -109,6 +109,7 @@ def make_backup(
     """Adds a backup to the folder. It is complete only if the outcome's ``check`` passes."""
     with closing(Source(url)) as source, writing(where) as folder:
         number, made, run = _add(source, folder, reporter, keys)
+        folder.damage.remove_outdated()
         only_copies = [Protected.of(each) for each in made.only_copies or ()]
         pruned = Pruned()
         prune_error = None
@@ -347,21 +348,29 @@ class BackupRun:
         return self._lists.is_live(self._lists.home_id(key) if self._lists.outpost(key) else key)
 
     def _save_rights(self) -> int:
-        self._save(ACCESS_REPOSITORY.key)
+        """Returns their version. The run reads these files, so it finds their damage by itself."""
+        damaged = set()
+        while True:
+            self._save(ACCESS_REPOSITORY.key)
+            try:
+                self._read_lists()
+            except Damaged as error:
+                if error.file in damaged:
+                    raise CommandError(
+                        f"{error}; run: gitquorum backup verify {self._folder.quoted}"
+                    ) from error
+                damaged.add(error.file)
+                self._folder.stored.suspected.add(error.file)
+            else:
+                return self._lists_version
+
+    def _read_lists(self) -> None:
+        """Raises ``Damaged``."""
         saved = self._saved.get(ACCESS_REPOSITORY.key)
         if saved and saved.position.version != self._lists_version:
-            try:
-                self._lists = lists_in(
-                    self._folder,
-                    saved,
-                    saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers),
-                )
-            except Damaged as error:
-                raise CommandError(
-                    f"{error}; remove the file from {self._folder}, and run the backup again"
-                ) from error
+            access = saved_value(self._folder, ACCESS_REPOSITORY.key, saved, self._source.signers)
+            self._lists = lists_in(self._folder, saved, access)
             self._lists_version = saved.position.version
-        return self._lists_version
 
     def _save_all(self, names: Collection[RepoId]) -> None:
         self._recreated.clear()

@@ -10,8 +10,8 @@ module does not communicate with nodes.
     files/52/52b7….table         from format 3, the snapshots or the names of a backup with many
                                  repositories
     keys.json, files/….keys      with ``--with-keys``: the settings and keys that all nodes share
-    partial/                     files that are being written, and the records of ``notes.py`` and
-                                 ``concurrency.py``
+    partial/                     files that are being written, and the records of ``notes.py``,
+                                 ``damage.py`` and ``concurrency.py``
 
 An encrypted folder has another marker, and ``secret-check``. Its other names end in ``.age``.
 
@@ -37,6 +37,7 @@ import msgspec
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.backup.concurrency import TOMBSTONE, Concurrency, Overtaken
+from node.backup.damage import DamageNotes
 from node.backup.destination import Destination
 from node.backup.files import Files
 from node.backup.files import file_of as file_of
@@ -269,6 +270,7 @@ class BackupSet:
         self.records = Records(self.store, self.encryption)
         self.stored = Files(self.store, self.encryption, self.plain_path)
         self.others = Concurrency(self.store, self.records, self.stored)
+        self.damage = DamageNotes(self.store, self.records, self.stored)
         self._next_number: int | None = None
 
     def close(self) -> None:
@@ -407,7 +409,7 @@ class BackupSet:
         return (each.name for each in self.stored.entries())
 
     def has(self, wanted: PackRef | LargeFile) -> bool:
-        """Whether the files exist with the expected sizes. Their contents are not read."""
+        """Whether the files exist with the expected sizes. Only suspected ones are read."""
         return all(self.stored.has(file, size) for file, size in _sizes(wanted).items())
 
     def can_reuse(self, wanted: PackRef | LargeFile) -> bool:
@@ -430,6 +432,7 @@ class BackupSet:
     def begin(self) -> None:
         """Chooses the number of a new backup. It must precede the reading of the last one."""
         self._next_number = max(self.slots(), default=0) + 1
+        self.damage.load()
         if self.store.is_shared:
             self.stored.relied_on.clear()
             self.others.look()

@@ -53,6 +53,8 @@ class Files:
         """The stored names that a new backup must not rely on."""
         self.relied_on: DiskMap[str, bool] = disk_set()
         """In a shared store, the stored names that a new backup has written or found reusable."""
+        self.suspected: set[str] = set()
+        """The stored names that were found damaged. They count only if they pass a new check."""
         self._store = store
         self._encryption = encryption
         self._plain = plain
@@ -70,18 +72,32 @@ class Files:
         return (each for each in self._store.entries("files") if _STORED.fullmatch(each.name))
 
     def has(self, file: str, size_bytes: int | None = None) -> bool:
-        """Whether the file exists with this size. Only ``check`` reads its content."""
-        return any(self._existing(file, size_bytes))
+        """Whether the file exists with this size. Its content is read only if it is suspected."""
+        return any(self._presumed_sound(file, size_bytes))
 
     def can_reuse(self, file: str, size_bytes: int | None = None) -> bool:
         """Like ``has``, for a new backup that will then refer to the file."""
         if not self._store.is_shared:
             return self.has(file, size_bytes)
-        for name in self._existing(file, size_bytes):
+        for name in self._presumed_sound(file, size_bytes):
             if name not in self.unusable:
                 self.relied_on[name] = True
                 return True
         return False
+
+    def _presumed_sound(self, file: str, size_bytes: int | None) -> Iterator[str]:
+        """Suspected generations come last, so that one which has been replaced is not read."""
+        suspected = []
+        for name in self._existing(file, size_bytes):
+            if name in self.suspected:
+                suspected.append(name)
+            else:
+                yield name
+        for name in suspected:
+            if name not in self.unusable:
+                with suppress(Damaged):
+                    self.check(name)
+                    yield name
 
     def _generations(self, file: str) -> Iterator[str]:
         first = self.stored_name(file)
@@ -118,6 +134,7 @@ class Files:
         except Damaged:
             self.unusable[stored] = True
             raise
+        self.suspected.discard(stored)
         return size_bytes
 
     def local(self, file: str) -> Path:
@@ -212,6 +229,7 @@ class Files:
                 if not self._store.is_shared:
                     raise
                 self._check_found(name)
+        self.suspected.discard(name)
         if self._store.is_shared:
             self.relied_on[name] = True
 

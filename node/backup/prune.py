@@ -105,6 +105,7 @@ class _Pruning:
         """The records and snapshots whose files are in ``_needed``."""
         self._unneeded: Mapping[str, int] = {}
         folder.store.refresh()
+        folder.damage.load()
 
     def is_outdated(self) -> bool:
         """Whether another pruner has removed a backup, which may have seemed damaged here."""
@@ -193,6 +194,7 @@ class _Pruning:
         while batch := list(islice(names, CONDEMNED_MAX)):
             self._remove_files(batch)
         Notes(folder).keep_only(folder.numbers())
+        folder.damage.remove_outdated()
         markers = folder.given_up()
         for summary in folder.summaries() if markers else ():
             with suppress(Damaged):

@@ -1,5 +1,6 @@
 """Reads every byte of the folder, verifies every snapshot, and reads the accounts and the saved
-keys as a restore would. It needs no cluster.
+keys as a restore would. It needs no cluster. It notes each damaged file, so that the next backup
+replaces it (``damage.py``).
 
 The nodes' public keys also come from the folder. So unless that is encrypted, this detects only
 accidental damage. To detect forgery, compare ``keys`` with the cluster's keys.
@@ -57,6 +58,21 @@ class Verified:
     files: int
     size_bytes: int
     damages: Mapping[str, Damage]
+    replaced: Sequence[str] = ()
+    """The damaged files that have a sound copy under another name, and so do no harm."""
+    is_noted: bool = True
+    """Whether the next backup will know of the damage."""
+
+    @property
+    def advice(self) -> str:
+        """Says how the damage is repaired."""
+        repair = "the next backup copies again what the cluster still has"
+        if self.is_noted:
+            return repair
+        return (
+            "this could not be noted there, so verify again with the right to write, "
+            f"or remove them; {repair}"
+        )
 
     @property
     def incompleteness(self) -> str:
@@ -85,18 +101,20 @@ def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
         backups = [shown for number in numbers if (shown := check.one_backup(number))]
         check.last_backup(numbers[-1], reporter)
         pruned = set(numbers) - set(folder.numbers())
+        is_noted = not check.corrupt or folder.damage.write(check.corrupt)
     if pruned == set(numbers):
         raise CommandError(
             f"all backups in {where} were replaced during the verification: run it again",
             Exit.UNAVAILABLE,
         )
+    replaced = check.take_replaced()
     damages = {
         file: replace(damage, backups=damage.backups - pruned)
         for file, damage in check.damages.items()
         if not damage.backups or damage.backups - pruned
     }
     backups = [each for each in backups if each.number not in pruned]
-    return Verified(backups, check.files, check.size_bytes, damages)
+    return Verified(backups, check.files, check.size_bytes, damages, replaced, is_noted)
 
 
 class _Verification:
@@ -104,6 +122,8 @@ class _Verification:
 
     def __init__(self, folder: BackupSet, progress: Progress) -> None:
         self.damages: dict[str, Damage] = {}
+        self.corrupt: list[str] = []
+        """The stored names whose content is wrong."""
         self.files = 0
         self._good: DiskMap[str, bool] = disk_set()
         """The stored names of first generations."""
@@ -125,7 +145,7 @@ class _Verification:
             except Missing:
                 continue  # if it has not been pruned, a backup will lack it
             except Damaged as error:
-                self._note(error)
+                self.corrupt.append(self._note(error))
             else:
                 self.files += 1
                 self._good[first_generation(file)] = True
@@ -187,6 +207,17 @@ class _Verification:
             saved_records(folder, backup)
         except Damaged as error:
             self._affects(self._note(error), number, ACCESS_REPOSITORY.key)
+
+    def take_replaced(self) -> list[str]:
+        """Takes the files that have a sound generation out of ``damages``, and returns them."""
+        replaced = [
+            file
+            for file in sorted(self.corrupt)
+            if first_generation(file) in self._good and not self.damages[file].backups
+        ]
+        for file in replaced:
+            del self.damages[file]
+        return replaced
 
     def _affects(self, file: str, number: int, what: str) -> None:
         self.damages[file].backups.add(number)

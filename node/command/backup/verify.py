@@ -29,16 +29,20 @@ def verify(path: BackupFolder, output: Output) -> None:
         "files": check.files,
         "bytes": check.size_bytes,
         "damaged": damaged,
+        "replaced": check.replaced,
     }
     lines = [
         *map(_verified_line, check.backups),
         *(_damage_line(file, damage) for file, damage in sorted(check.damages.items())),
+        *(
+            f"{file} has been replaced by a sound copy; you may delete it"
+            for file in check.replaced
+        ),
     ]
     whole = f"no damage found: {check.files} files, {megabytes(check.size_bytes)}"
     output.result(result, "\n".join(lines if damaged else [*lines, whole]))
     if damaged:
-        advice = "remove them; the next backup then copies them again if the cluster still has them"
-        raise CommandError(f"{len(damaged)} files in {path} are damaged: {advice}")
+        raise CommandError(f"{len(damaged)} files in {path} are damaged: {check.advice}")
     if check.incompleteness:
         raise CommandError(f"{check.incompleteness}: make another backup if the cluster still runs")
 

@@ -91,7 +91,7 @@ def _verify(destination: Destination) -> BackupResult:
     return BackupResult(
         error=(
             f"{counted(len(check.damages), 'file is', 'files are')} damaged, such as "
-            f"{min(check.damages)}; for details, run: "
+            f"{min(check.damages)}; {check.advice}; for details, run: "
             f"gitquorum backup verify {destination.quoted}"
         )
     )
