@@ -324,7 +324,7 @@ def test_a_damaged_file_is_reported_and_stored_again_without_overwriting(server,
     name = path.removeprefix("/files/git/")
     assert verify_backups(where, Recorder()).damages[name].backups == {1}
     back_up(where, 1)
-    assert verify_backups(where, Recorder()).damages[name].backups == set()
+    assert verify_backups(where, Recorder()).replaced == [name]
 
 
 def test_credentials_that_only_append_make_backups_but_cannot_prune(server):
