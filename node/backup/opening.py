@@ -3,7 +3,7 @@ and turns the errors of its store into advice."""
 
 import errno
 from collections.abc import Iterator
-from contextlib import closing, contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
 from node.backup.backup_set import SECRET_CHECK, BackupSet, backup_file, marker_of
@@ -59,20 +59,31 @@ def _making_room(folder: BackupSet) -> str:
 
 
 @contextmanager
-def reading(where: Path | Destination, *, alone: bool = False) -> Iterator[BackupSet]:
+def reading(
+    where: Path | Destination, *, alone: bool = False, locked: bool = True
+) -> Iterator[BackupSet]:
     """Opens the folder without writing to it, so the disk may be full or read-only. In a directory,
-    ``alone`` excludes all other commands. Raises ``CommandError``."""
-    with _connected(Destination.of(where)) as folder:
+    ``alone`` excludes all other commands. Unless it is ``locked``, backups may be added and pruned
+    meanwhile, as in a bucket. Raises ``CommandError``."""
+    with _connected(Destination.of(where)) as folder, ExitStack() as lock:
         if not _is_marked(folder):
             raise CommandError(
                 f"{folder} is not a backup folder: specify a folder created by gitquorum backup",
                 Exit.NOT_FOUND,
             )
-        with folder.store.opened(marker_of(folder.destination), create=False, alone=alone):
-            if not folder.numbers():
-                raise CommandError(f"{folder} contains no completed backup", Exit.NOT_FOUND)
-            _check_secret(folder, create=False)
-            yield folder
+        marker = marker_of(folder.destination)
+        try:
+            lock.enter_context(folder.store.opened(marker, create=False, alone=alone))
+        except CommandError as error:
+            # Opening also checks that the directory is safe to use.
+            if locked or error.code is not Exit.UNAVAILABLE:
+                raise
+        if not locked:
+            lock.close()
+        if not folder.numbers():
+            raise CommandError(f"{folder} contains no completed backup", Exit.NOT_FOUND)
+        _check_secret(folder, create=False)
+        yield folder
 
 
 @contextmanager

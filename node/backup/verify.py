@@ -92,12 +92,17 @@ def gaps_of(backup: ListedBackup | Summary) -> str:
 
 
 def verify_backups(where: Path | Destination, reporter: Reporter) -> Verified:
-    """Damage raises no error. It is listed in the result. In a bucket, backups that are added or
-    pruned meanwhile are left out."""
-    with reading(where) as folder:
+    """Damage raises no error. It is listed in the result. A verification may take hours, so it
+    holds no lock. Backups that are pruned meanwhile are left out."""
+    with reading(where, locked=False) as folder:
         numbers = folder.numbers()
         check = _Verification(folder, Progress(reporter))
         check.all_files()
+        present = folder.numbers()
+        if present and present != numbers:
+            numbers = present
+            folder.store.refresh()
+            check.all_files()
         backups = [shown for number in numbers if (shown := check.one_backup(number))]
         check.last_backup(numbers[-1], reporter)
         pruned = set(numbers) - set(folder.numbers())
@@ -125,6 +130,7 @@ class _Verification:
         self.corrupt: list[str] = []
         """The stored names whose content is wrong."""
         self.files = 0
+        self._read: DiskMap[str, bool] = disk_set()
         self._good: DiskMap[str, bool] = disk_set()
         """The stored names of first generations."""
         self.size_bytes = 0
@@ -136,10 +142,12 @@ class _Verification:
         """The snapshots of half-written repositories."""
 
     def all_files(self) -> None:
-        """Checks all files.
+        """Checks all files that have not been read yet.
         Unreferenced files are included, because the next backup may reuse them."""
-        for done, file in enumerate(self._folder.files()):
-            self._progress.report(f"{done} files read, {megabytes(self.size_bytes)}")
+        for file in self._folder.files():
+            if file in self._read:
+                continue
+            self._progress.report(f"{self.files} files read, {megabytes(self.size_bytes)}")
             try:
                 self.size_bytes += self._folder.stored.check(file)
             except Missing:
@@ -149,6 +157,7 @@ class _Verification:
             else:
                 self.files += 1
                 self._good[first_generation(file)] = True
+            self._read[file] = True
 
     def one_backup(self, number: int) -> ListedBackup | None:
         try:

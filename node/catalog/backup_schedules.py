@@ -2,7 +2,8 @@
 
 Each schedule is one cluster record. A cluster has at most one for a bucket, which any node may run,
 and one for a folder on each node. A node claims a run by compare-and-set. The claim only avoids
-wasted work, because two runs at once do no harm.
+wasted work, because two runs at once do no harm. A verification may take hours, so its claim also
+covers the backups that become due meanwhile.
 
 Times only decide when a run begins and what is reported. A time in the future comes from a wrong
 clock, and counts as long ago, so it can neither postpone a run nor make a backup look recent.
@@ -162,11 +163,16 @@ def due(schedule: Schedule, now_ms: int) -> Task | None:
     """Returns the task that a node should claim now. A backup goes before a verification."""
     if schedule.timer or schedule.running:
         return None
-    if _needs_backup(schedule, now_ms) and _may_repeat(schedule, "backup", now_ms):
+    if is_backup_due(schedule, now_ms):
         return "backup"
     if _needs_verification(schedule, now_ms) and _may_repeat(schedule, "verification", now_ms):
         return "verification"
     return None
+
+
+def is_backup_due(schedule: Schedule, now_ms: int) -> bool:
+    """Ignores the claim."""
+    return _needs_backup(schedule, now_ms) and _may_repeat(schedule, "backup", now_ms)
 
 
 def _needs_backup(schedule: Schedule, now_ms: int) -> bool:
@@ -241,13 +247,20 @@ def planned(
 
 
 def ended(schedule: Schedule, claim: ScheduledRun, result: ScheduledRun) -> Schedule:
-    """Records the result of a run, unless its claim was withdrawn."""
+    """Records the result of a run, unless its claim was withdrawn.
+    The claim of a verification outlasts the backups that it covers."""
     if schedule.running != claim:
         return schedule
-    results = schedule.results(claim.task)
+    results = schedule.results(result.task)
+    if result == results.failed:  # a repeated request must not count twice
+        return schedule
+    if result.task == "verification" and not result.error:
+        # A command that has requested a run meanwhile waits for this result too.
+        result = replace(result, revision=schedule.revision)
     if not result.error:
         results = Results(completed=result)
     # An interruption must not hide the cause of an earlier failure.
     elif not (result.interrupted and results.failed and not results.failed.interrupted):
         results = Results(results.completed, result, results.failures + 1)
-    return replace(schedule, running=None).with_results(claim.task, results)
+    running = None if result.task == claim.task else claim
+    return replace(schedule, running=running).with_results(result.task, results)

@@ -11,6 +11,7 @@ import signal
 import sys
 from asyncio.subprocess import PIPE, Process
 from contextlib import suppress
+from itertools import count
 from pathlib import Path
 
 import msgspec
@@ -39,22 +40,25 @@ class BackupProcesses:
     def __init__(self, node_folder: Path, data_dir: Path) -> None:
         self._node_folder = node_folder
         self._temporary = data_dir / TEMPORARY
+        self._numbers = count(1)
 
     async def run(self, job: BackupJob) -> BackupResult:
+        """Jobs may overlap, so each has its own temporary folder."""
+        temporary = self._temporary / str(next(self._numbers))
         try:
-            await asyncio.to_thread(self._temporary.mkdir, 0o700, exist_ok=True)
-            return await self._run(job)
+            await asyncio.to_thread(temporary.mkdir, 0o700, parents=True, exist_ok=True)
+            return await self._run(job, temporary)
         except OSError as error:
             return BackupResult(error=f"the backup's process cannot be started: {error}")
         finally:
-            await self.remove_leftovers()
+            await asyncio.to_thread(shutil.rmtree, temporary, ignore_errors=True)
 
     async def remove_leftovers(self) -> None:
         await asyncio.to_thread(shutil.rmtree, self._temporary, ignore_errors=True)
 
-    async def _run(self, job: BackupJob) -> BackupResult:
+    async def _run(self, job: BackupJob, temporary: Path) -> BackupResult:
         command = (sys.executable, "-P", "-m", CHILD, self._node_folder)
-        environment = {"TMPDIR": str(self._temporary), **os.environ}
+        environment = {"TMPDIR": str(temporary), **os.environ}
         process = await asyncio.create_subprocess_exec(
             *command, stdin=PIPE, stdout=PIPE, stderr=PIPE, env=environment, process_group=0
         )

@@ -147,7 +147,7 @@ class _QueuedBackups(BackupProcesses):
             return perform(job, Home(self._node_folder))
         return await super().run(job)
 
-    async def _run(self, job):
+    async def _run(self, job, temporary):
         result = asyncio.get_running_loop().create_future()
         self._jobs.append((job, self._node_folder, result))
         return await result

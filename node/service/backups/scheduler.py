@@ -1,4 +1,4 @@
-"""Runs the scheduled backups and verifications that are due, one at a time on each node.
+"""Runs the scheduled backups and verifications that are due. A node runs one of each at a time.
 
 Every node looks at the schedules. They take turns to claim a run, beginning after the node on which
 the last one has failed, so a fault of one machine delays a backup but does not prevent it. If the
@@ -7,6 +7,7 @@ node with the claim stops, another one records the interruption, and the run is 
 
 import asyncio
 from collections.abc import Hashable
+from contextlib import suppress
 from itertools import count
 
 import structlog
@@ -22,6 +23,7 @@ from node.catalog.backup_schedules import (
     due,
     ended,
     folder_key,
+    is_backup_due,
 )
 from node.common.platform.operator_files import BackupSchedule
 from node.common.tasks import cancel_all
@@ -84,12 +86,14 @@ class BackupScheduler:
             except NodeError as error:
                 log.debug("backup schedules are tried again in the next round", error=str(error))
 
-    async def _attend(self, key: str) -> None:
+    async def _attend(self, key: str, *, may_verify: bool = True) -> None:
         schedule = self._schedules.current.get(key)
         if schedule is None or self._schedules.is_held(schedule):
             return
         claim = schedule.running
         task = due(schedule, self._clock.wall_ms())
+        if task == "verification" and not may_verify:
+            task = None
         if claim and claim.node == self._me:  # it is from before a restart
             await self._interrupt(key, claim)
         elif claim and claim.node not in self._present():
@@ -137,15 +141,34 @@ class BackupScheduler:
         claim = schedule.running if schedule else None
         if schedule is None or claim is None or claim.node != self._me:
             return
-        log.info("scheduled backup started", task=task, destination=schedule.plan.destination)
-        working = asyncio.create_task(self._work(schedule, task))
+        await self._execute(schedule, claim, claim)
+
+    async def _execute(self, schedule: Schedule, claim: ScheduledRun, run: ScheduledRun) -> None:
+        """Does the work of ``run`` while the claim holds, and records its result."""
+        plan = schedule.plan
+        log.info("scheduled backup started", task=run.task, destination=plan.destination)
+        working = asyncio.create_task(self._work(schedule, run.task))
         try:
-            while self._holds(key, claim) and not working.done():
+            while self._holds(plan.key, claim) and not working.done():
                 await asyncio.wait([working], timeout=ROUND_S)
+                if run.task == "verification" and not working.done():
+                    await self._back_up_during(plan.key, claim)
         finally:
             await cancel_all([working])
         if not working.cancelled():
-            await self._record(schedule.plan, claim, working.result())
+            await self._record(plan, claim, run, working.result())
+
+    async def _back_up_during(self, key: str, verification: ScheduledRun) -> None:
+        """Makes the due backups of all schedules, while this node verifies one of them."""
+        schedule = self._schedules.current.get(key)
+        now_ms = self._clock.wall_ms()
+        if schedule and schedule.running == verification and is_backup_due(schedule, now_ms):
+            run = ScheduledRun("backup", self._me, schedule.revision, now_ms)
+            await self._execute(schedule, verification, run)
+        for other in self._schedules.current:
+            if other != key:
+                with suppress(NodeError):  # the next round tries again
+                    await self._attend(other, may_verify=False)
 
     def _holds(self, key: str, claim: ScheduledRun) -> bool:
         schedule = self._schedules.current.get(key)
@@ -162,16 +185,18 @@ class BackupScheduler:
         job = BackupJob(task, schedule.plan, secrets, sources[first:] + sources[:first])
         return await self._runner.run(job)
 
-    async def _record(self, plan: Plan, claim: ScheduledRun, result: BackupResult) -> None:
+    async def _record(
+        self, plan: Plan, claim: ScheduledRun, begun: ScheduledRun, result: BackupResult
+    ) -> None:
         """Tries until the result is stored, or another node has withdrawn the claim."""
         run = replace(
-            claim,
+            begun,
             ended_ms=self._clock.wall_ms(),
             number=result.number,
             error=result.error[:TEXT_LENGTH_MAX],
             warning=result.warning[:TEXT_LENGTH_MAX],
         )
-        about = {"task": claim.task, "destination": plan.destination}
+        about = {"task": run.task, "destination": plan.destination}
         if run.error:
             log.warning("scheduled backup failed", **about, reason=run.error)
         else:
@@ -181,6 +206,8 @@ class BackupScheduler:
                 await self._end(plan.key, claim, run)
             except NodeError:
                 await asyncio.sleep(ROUND_S)
+            else:
+                return
 
     async def _interrupt(self, key: str, claim: ScheduledRun) -> None:
         error = "the node stopped, or was cut off"

@@ -51,7 +51,7 @@ async def test_a_killed_child_is_a_failed_run_that_leaves_no_files(runner, tmp_p
     assert temporary.startswith(str(tmp_path / backups.TEMPORARY))
     psutil.Process(pid).kill()
     assert (await running).error == "the backup's process was killed by signal 9"
-    assert not (tmp_path / backups.TEMPORARY).exists()
+    assert not os.listdir(tmp_path / backups.TEMPORARY)
 
 
 async def test_a_child_without_progress_is_ended(runner, tmp_path, monkeypatch):

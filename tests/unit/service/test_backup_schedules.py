@@ -45,6 +45,7 @@ class Runner:
 
     def __init__(self, node, jobs):
         self.takes_s = 3
+        self.verifies_s = 3
         self.error = ""
         self.damage = ""
         self.record = None
@@ -57,7 +58,7 @@ class Runner:
         self._jobs.append((self._node, job))
         number = len(self._jobs)
         try:
-            await asyncio.sleep(self.takes_s)
+            await asyncio.sleep(self.verifies_s if job.task == "verification" else self.takes_s)
         except asyncio.CancelledError:
             self.cancelled += 1
             raise
@@ -123,6 +124,7 @@ async def test_one_node_makes_the_backup_and_all_report_it_only_when_it_is_compl
     async with Scheduled() as cluster:
         assert cluster.metrics(B) == {}
         cluster[A].backups.takes_s = 60
+        cluster[A].backups.verifies_s = 60
         await cluster.schedule(Plan(BUCKET.destination, verify_days=7))
         await asyncio.sleep(50)
         assert cluster.shown(C)["state"] == "pending"
@@ -233,6 +235,31 @@ async def test_damage_is_reported_until_a_verification_passes():
         await cluster[B].service.backups.request_run("operator", FOLDER.key)
         await cluster.reaches("ok", task="verification")
         assert [job.task for _, job in cluster.jobs] == ["backup", "verification"] * 2
+
+
+@simulated
+async def test_a_long_verification_delays_no_backup_of_any_schedule():
+    async with Scheduled() as cluster:
+        cluster[A].backups.verifies_s = 90
+        await cluster.schedule(Plan(BUCKET.destination, verify_days=7))
+        await cluster.starts(2)
+        await cluster[B].service.backups.request_run("operator", BUCKET_KEY)
+        await cluster.starts(3)
+        await cluster.schedule(FOLDER)
+        await asyncio.sleep(20)
+        bucket, folder = cluster[C].service.backups.reports()
+        assert bucket["backup"]["revision"] == 2
+        assert bucket["verification"]["state"] == "pending"
+        assert folder["backup"]["state"] == "ok"
+
+        await cluster.reaches("ok", task="verification")
+        assert cluster.shown(C, "verification")["revision"] == 2
+        assert [job.task for _, job in cluster.jobs] == [
+            "backup",
+            "verification",
+            "backup",
+            "backup",
+        ]
 
 
 @simulated
