@@ -233,6 +233,8 @@ class Authorizer:
         )
         if not about_this_node:
             allow_stand_in(for_repository=needs.on is On.REPOSITORY)
+        elif path.startswith("/snapshots/"):  # a backup reads the cluster, through any node
+            allow_stand_in(for_repository="repo" in request.path_params)
 
         from_browser = "origin" in request.headers or "sec-fetch-site" in request.headers
         by = await access.credential(secret_of(authorizations(request), basic=not from_browser))

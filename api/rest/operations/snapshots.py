@@ -9,6 +9,7 @@ this node's own copies for ``gitquorum dataloss``. ``repo recover`` sends
 
 import asyncio
 from collections.abc import AsyncIterator, Iterable
+from functools import partial
 from itertools import islice
 from typing import Annotated
 
@@ -109,9 +110,14 @@ class SnapshotRoutes:
         self, name: Name, local: Local, since: Since = 0, limit: HistoryLimit = 16
     ) -> Response:
         """Streams complete changes from the history, one per line."""
-        entries = await self._service.inspector.history(
-            name, since, limit, earlier=True, local=local
+        history = partial(
+            self._service.inspector.history, name, since, limit, earlier=True, local=local
         )
+        entries = await history()
+        if not (entries or local):
+            # Another voter may have served the snapshot, and a backup takes a gap for a loss.
+            await self._service.snapshots.catch_up(name.key)
+            entries = await history()
         return _stream(_lines(entry.change for entry in entries), LINES)
 
     async def pack(self, name: Name, local: Local, pack: str) -> Response:
