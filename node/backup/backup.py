@@ -42,7 +42,6 @@ from node.backup.backup_set import (
 )
 from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
-from node.backup.identity import is_from
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
 from node.backup.objects import PointerSearch, lists_in, reached_files
@@ -52,13 +51,12 @@ from node.backup.proof import saved_value
 from node.backup.prune import Pruned, notices, remove_old
 from node.backup.retention import Keep, Protected
 from node.backup.source import Source
+from node.backup.succession import succession_in
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
-from node.catalog.restoration import held_back
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.client.restoration import restoration_at
 from node.client.wording import megabytes
 from node.crypto.invitations import Welcome
 from node.ports.errors import BucketFailed
@@ -145,7 +143,7 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
     """Returns how many backups are there.
     Raises ``CommandError`` unless this cluster may add more."""
     with closing(Source(url)) as source, writing(where) as folder:
-        _latest(source, folder, reporter)
+        succession_in(folder, source, reporter)
         folder.check_writable(source.level())
         return len(folder.numbers())
 
@@ -157,7 +155,8 @@ def _add(
     copied = Copied()
     for attempt in range(ATTEMPTS_MAX):
         folder.begin()
-        latest = _latest(source, folder, reporter)
+        succession = succession_in(folder, source, reporter)
+        latest = succession.latest
         if not attempt:
             folder.check_writable(source.level())
         keys_file = save_keys(folder, keys) if keys else _inherited_keys(folder, latest)
@@ -167,7 +166,8 @@ def _add(
             made = replace(
                 made,
                 cluster_id=source.cluster_id,
-                only_copies=Losses(source, folder, made, run.never_uploaded).find(),
+                only_copies=Losses(source, folder, made, run.never_uploaded, succession).find(),
+                lineage=succession.lineage,
                 with_keys=bool(keys or keys_file),
                 keys_file=keys_file,
             )
@@ -197,35 +197,6 @@ def _lacking(
     for repository, paths in sorted(files.items()):
         for sha256, path in sorted(paths.items()):
             yield LackingFile(made.key_of(repository), sha256, path, reason)
-
-
-def _latest(source: Source, folder: BackupSet, reporter: Reporter) -> Backup | None:
-    """Returns the newest readable backup, if it is from this cluster. Otherwise raises
-    ``CommandError``, unless this cluster has taken over from that one."""
-    for number in reversed(folder.numbers()):
-        try:
-            latest = folder.backup(number)
-        except Damaged as error:
-            if number not in folder.numbers():
-                return _latest(source, folder, reporter)  # it was pruned
-            reporter.warning(
-                f"{error}; check the folder with: gitquorum backup verify {folder.quoted}"
-            )
-            continue
-        if not latest.repositories or is_from(folder, latest, source):
-            return latest
-        restoration = restoration_at(source.url)
-        if restoration and restoration["backup"] and restoration["cluster_id"] == latest.cluster_id:
-            if not restoration["awaits_takeover"]:
-                return None
-            raise CommandError(held_back(f"the backups in {folder} are left alone"), Exit.USAGE)
-        raise CommandError(
-            f"{folder} has repositories that this cluster never had. A new or different "
-            "cluster needs a new folder for its backups. If it has lost data and is not "
-            f"restored yet, run: gitquorum restore {folder.quoted}",
-            Exit.USAGE,
-        )
-    return None
 
 
 def _was_erased(present: Register, *, since: Saved | None) -> bool:

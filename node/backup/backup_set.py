@@ -53,7 +53,7 @@ from node.ports.errors import BucketUnavailable
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.change import PackRef
-from node.protocol.model.ids import Digest, Position, RepoId
+from node.protocol.model.ids import ORIGIN, Digest, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
@@ -151,6 +151,26 @@ class OnlyCopy:
     name: RepoId
     position: Position
     reason: Reason
+    superseded: bool = False
+    """Whether the entry stands for a whole backup that a takeover has left behind."""
+
+    @staticmethod
+    def of_superseded(number: int) -> "OnlyCopy":
+        """With this reason, the pruners of earlier releases keep the backup too, and no restore
+        takes anything from it unasked."""
+        key = ACCESS_REPOSITORY.key
+        return OnlyCopy(number, key, key, ORIGIN, "unverified", superseded=True)
+
+
+@dataclass(frozen=True, slots=True)
+class Lineage:
+    """How a cluster has taken over a folder (``succession.py``)."""
+
+    predecessors: tuple[str, ...] = ()
+    """The IDs of the clusters that wrote there before."""
+    restored: int = 0
+    """The number of the backup that the cluster was restored from, or 0 if that was not there."""
+    taken_over_at: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,6 +197,7 @@ class Backup:
     """The SHA-256 digests of the two table files that store the ``repositories`` and ``names``
     fields, one row per line. ``None`` if both fields are stored in the backup's JSON file."""
     cluster_id: str = ""
+    lineage: Lineage | None = None
     only_copies: tuple[OnlyCopy, ...] | None = None
     """What pruning must keep (``losses.py``).
     ``None`` if the earlier backups were not compared with the cluster's history."""
@@ -317,7 +338,7 @@ class BackupSet:
         for copy in backup.only_copies:
             if copy.number in numbers:
                 yield copy
-            elif given_up_file(copy.number) not in given_up:
+            elif not copy.superseded and given_up_file(copy.number) not in given_up:
                 for number, earlier in self.newest_first(copy.number):
                     saved = earlier.repositories.get(copy.repository)
                     if saved:

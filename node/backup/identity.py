@@ -26,9 +26,9 @@ from node.catalog.recovery_edits import may_succeed, successor_prefix
 from node.client.copies import all_copies
 from node.client.disk_map import DiskMap
 from node.client.errors import CommandError
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import Position, RepoId
 from node.protocol.model.metadata_refs import is_metadata
-from node.protocol.model.names import HIDDEN_PREFIX, TEMPORARY_PREFIXES
+from node.protocol.model.names import HIDDEN_PREFIX, RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.register import Register
 
 Relation = Literal["same", "ahead", "behind", "diverged", "other"]
@@ -140,6 +140,15 @@ class Identity:
         if not served:
             self._source.snapshot(saved_id)
         return self._source.has_committed(saved_id, backup.repositories[saved_id].position)
+
+    def was_restored(self, name: RepoId, position: Position) -> bool:
+        """Whether the first repository of this name was created from the saved position.
+        A user may have deleted it since."""
+        with suppress(CommandError):
+            first = next(self._source.changes(name, 0, 1))
+            keys = (request.key or "" for request in first.requests)
+            return any(key.startswith(RESTORE_KEY_PREFIX + position.digest) for key in keys)
+        return False
 
     def _after_rollback(self, backup: Backup, saved_id: RepoId, present: Register) -> Relation:
         """The backup proves that the cluster is only behind if it has the cluster's last change, or

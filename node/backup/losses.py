@@ -6,6 +6,9 @@ again. An entry stays on the list until a backup contains what it stands for, or
 gives its backup up.
 
 A repository that a user has deleted is no loss: its history continues with the deletion.
+
+Nor is what a takeover has left behind, because an operator has chosen the backup to restore. The
+newer ones are listed as *superseded*, and stay until they are given up.
 """
 
 from collections.abc import Collection, Iterator, Mapping
@@ -16,15 +19,17 @@ from itertools import chain
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.answers.records import ShownRecord
-from node.backup.backup_set import Backup, BackupSet, Damaged, OnlyCopy, Reason
+from node.backup.backup_set import Backup, BackupSet, Damaged, Lineage, OnlyCopy, Reason
 from node.backup.identity import CONTINUING, Identity, Relation
 from node.backup.proof import value_of
 from node.backup.protection import unfinished_restore
 from node.backup.remainder import remainder, wanted_of
 from node.backup.rights import Rights, saved_records
 from node.backup.source import Source
+from node.backup.succession import Succession
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError
+from node.client.repositories import SELFCHECK_REPOSITORY
 from node.protocol.model.ids import Digest, RepoId
 
 LOST = ("behind", "diverged", "missing")
@@ -42,11 +47,15 @@ class Losses:
         folder: BackupSet,
         made: Backup,
         not_uploaded: Mapping[RepoId, Collection[Digest]],
+        succession: Succession,
     ) -> None:
         self._source = source
         self._folder = folder
         self._made = made
         self._not_uploaded = not_uploaded
+        self._lineage = succession.lineage or Lineage()
+        self._takes_over = succession.latest is None
+        self._superseded = set(succession.superseded)
         self._identity = Identity(source, folder)
         self._backup = lru_cache(2)(folder.backup)
         self._homes = lru_cache(2)(self._homes_in)
@@ -56,6 +65,8 @@ class Losses:
     def find(self) -> tuple[OnlyCopy, ...]:
         """Versions before 0.5.0 did not check the history, so all backups since the last one with a
         list are compared."""
+        if self._takes_over and self._lineage.restored:
+            self._check_restored(self._lineage.restored)
         previous = None
         for number, backup in self._folder.newest_first():
             changed = self._changed_since(number, backup, is_previous=not previous)
@@ -66,7 +77,15 @@ class Losses:
                 break
         for copy in self._restored_since(previous) if previous else ():
             self._check(copy)
-        return tuple(sorted(self._found, key=lambda copy: (copy.number, copy.name)))
+        found = [copy for copy in self._found if copy.number not in self._superseded]
+        found += map(OnlyCopy.of_superseded, self._superseded)
+        return tuple(sorted(found, key=lambda copy: (copy.number, copy.name)))
+
+    def _check_restored(self, number: int) -> None:
+        """Finds the repositories that the restore has not brought back."""
+        with suppress(Damaged):
+            for copy in self._changed_since(number, self._backup(number), is_previous=True):
+                self._check(copy)
 
     def _changed_since(
         self, number: int, backup: Backup, *, is_previous: bool
@@ -105,6 +124,10 @@ class Losses:
 
     def _check(self, copy: OnlyCopy) -> None:
         """Outposts change independently of their home, so a home is checked in each backup."""
+        if copy.superseded and copy.number != self._lineage.restored:
+            self._superseded.add(copy.number)
+        if copy.superseded or copy.number in self._superseded:
+            return
         is_home = copy.repository in self._homes(copy.number)
         checked = f"{copy.position.digest} {copy.number if is_home else 0}"
         if checked in self._checked:
@@ -113,9 +136,25 @@ class Losses:
             reason = self._reason(copy)
         except (CommandError, Damaged, RecordRefused):
             reason = copy.reason
-        if reason:
+        if reason in LOST and self._precedes_takeover(copy.number):
+            self._accept(copy)
+        elif reason:
             self._found.append(replace(copy, reason=reason))
         self._checked[checked] = True
+
+    def _precedes_takeover(self, number: int) -> bool:
+        with suppress(Damaged):
+            return self._backup(number).cluster_id in self._lineage.predecessors
+        return False
+
+    def _accept(self, copy: OnlyCopy) -> None:
+        """Keeps a predecessor's backup that has more than this cluster, which is no failure."""
+        if copy.name == SELFCHECK_REPOSITORY:  # no restore brings it back
+            return
+        if copy.number != self._lineage.restored:
+            self._superseded.add(copy.number)
+        elif not self._identity.was_restored(copy.name, copy.position):
+            self._found.append(replace(copy, reason="unfinished"))
 
     def _homes_in(self, number: int) -> Collection[RepoId]:
         """Returns the repositories that have outposts in a backup.

@@ -53,13 +53,23 @@ class BackupOutcome:
 
     @property
     def warnings(self) -> list[str]:
-        """Says what the backup lacks because the cluster does not have it either."""
+        """Says what the backup lacks because the cluster does not have it either, and which
+        earlier backups wait for an operator."""
         found = []
         if self.unfinished:
             found.append(f"the import or restore of {some(self.unfinished)} had not finished")
         names = {each.repository for each in self.lacking_files if each.reason == "never uploaded"}
         if names:
             found.append(f"it lacks large files of {some(sorted(names))} that were never uploaded")
+        due = {each.repository for each in self.only_copies if each.reason == "unfinished"}
+        if unrestored := sorted(due.difference(self.unfinished)):
+            found.append(f"the restore of {some(unrestored)} has not finished")
+        numbers = [each.number for each in self.only_copies if each.reason == "superseded"]
+        if numbers:
+            found.append(
+                f"a takeover has left {counted(len(numbers), 'backup')} behind ({some(numbers)}), "
+                "which only backup prune --give-up removes"
+            )
         return found
 
     def check(self) -> None:

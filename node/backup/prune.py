@@ -33,6 +33,8 @@ from node.client.wording import SHOWN_MAX, some
 
 CONDEMNED_MAX = 5000
 """How many files a pruner announces at a time."""
+GIVEN_UP_MAX = 100
+"""How many backups a printed command gives up. A takeover may leave months of them behind."""
 ATTEMPTS_MAX = 5
 """How often a pruner starts over because another one has removed what it was reading."""
 
@@ -282,7 +284,7 @@ def notices(
         yield f"to finish that restore, run: {interrupted[number]}"
     numbers = sorted({each.number for each in reasons})
     if numbers:
-        options = " ".join(f"--give-up {number}" for number in numbers[:SHOWN_MAX])
+        options = " ".join(f"--give-up {number}" for number in numbers[:GIVEN_UP_MAX])
         yield (
             f"to lose it for good, run: gitquorum backup prune {folder.quoted} --keep "
             f"{len(folder.numbers())} {options}"

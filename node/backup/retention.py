@@ -30,7 +30,9 @@ from node.backup.notes import Notes
 from node.backup.proof import outline_of
 from node.protocol.model.ids import RepoId
 
-Why = Reason | Literal["incomplete", "interrupted", "newer format", "lists only copies"]
+Why = (
+    Reason | Literal["incomplete", "interrupted", "newer format", "lists only copies", "superseded"]
+)
 
 _UNTIL_NEXT_BACKUP = ("incomplete", "lists only copies")
 _SENTENCES: dict[Why, str] = {
@@ -44,6 +46,7 @@ _SENTENCES: dict[Why, str] = {
     "interrupted": "a restore from it was interrupted",
     "newer format": "a newer version of gitquorum has made it",
     "lists only copies": "it records which backup has the only copy of {}",
+    "superseded": "it has a state that a takeover has left behind",
 }
 
 
@@ -128,6 +131,8 @@ class Protected:
 
     @staticmethod
     def of(copy: OnlyCopy) -> "Protected":
+        if copy.superseded:
+            return Protected(copy.number, "", "superseded")
         return Protected(copy.number, copy.name, copy.reason)
 
     def as_json(self) -> dict[str, Any]:

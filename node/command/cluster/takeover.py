@@ -26,5 +26,10 @@ def take_over(url: NodeUrl, output: Output, confirm: Confirm) -> None:
         return
 
     output.progress(f"So far, the cluster at {url} {restrictions(state)}.")
+    if state["backup"]:
+        output.progress(
+            f"It continues from backup {state['backup']} of {state['backup_at']}. "
+            "Any newer backups stay until you give them up."
+        )
     confirm("Is the original cluster gone for good?")
     output.result(record_takeover(url), "this cluster has taken over; check it: gitquorum doctor")

@@ -144,7 +144,7 @@ def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
         record_takeover(new.url)
         assert backup(new.url, where, None, Recorder())["only_copies"] == []
         assert backup(new.url, where, 1, Recorder())["removed"] == [1, 2]
-    with refused(Exit.USAGE, "never had"):
+    with refused(Exit.USAGE, "another cluster has taken over"):
         backup(node.url, where, 1, Recorder())
 
 

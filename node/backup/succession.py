@@ -1,0 +1,118 @@
+"""Decides whether a cluster may add to a folder whose last backup is from another cluster.
+
+One cluster at a time writes to a folder. A restored cluster succeeds the present one once it has
+taken over, whichever of the folder's clusters it was restored from. Each backup names its cluster's
+predecessors, so a replaced cluster stays out even when its own backups have been pruned.
+
+If two clusters have both taken over, the later takeover wins. That compares two clocks, but a wrong
+choice loses nothing, because the other cluster's backups stay (``losses.py``).
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from node.answers.recovery import RestorationState
+from node.backup.backup_set import Backup, BackupSet, Damaged, Lineage, Summary
+from node.backup.identity import is_from
+from node.backup.source import Source
+from node.catalog.restoration import held_back
+from node.client.errors import CommandError, Exit
+from node.client.progress import Reporter
+from node.client.restoration import restoration_at
+
+PREDECESSORS_MAX = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Succession:
+    """How a new backup relates to those in the folder."""
+
+    latest: Backup | None = None
+    """The newest readable backup, if it is from this cluster."""
+    lineage: Lineage | None = None
+    """``None`` unless this cluster has taken the folder over."""
+    superseded: Sequence[int] = ()
+    """In the first run after a takeover, the backups that are newer than the restored one."""
+
+
+def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succession:
+    """Raises ``CommandError`` unless this cluster may add a backup."""
+    latest = _latest(folder, reporter)
+    if latest is None:
+        return Succession()
+    if not latest.repositories or is_from(folder, latest, source):
+        return _continuation(folder, source, latest)
+
+    earlier = latest.lineage or Lineage()
+    backups = folder.summaries()
+    clusters = dict.fromkeys((*earlier.predecessors, *(each.cluster_id for each in backups)))
+    if source.cluster_id and source.cluster_id in earlier.predecessors:
+        raise _replaced(folder)
+    state = restoration_at(source.url)
+    if not (state and state["backup"] and state["cluster_id"] in clusters):
+        raise CommandError(
+            f"{folder} has repositories that this cluster never had. A new or different "
+            "cluster needs a new folder for its backups. If it has lost data and is not "
+            f"restored yet, run: gitquorum restore {folder.quoted}",
+            Exit.USAGE,
+        )
+    if not state["taken_over_at"]:
+        raise CommandError(held_back(f"the backups in {folder} are left alone"), Exit.USAGE)
+    if source.cluster_id in clusters or _is_later(earlier.taken_over_at, state["taken_over_at"]):
+        raise _replaced(folder)
+
+    restored = _restored_among(backups, state)
+    lineage = Lineage(tuple(clusters)[-PREDECESSORS_MAX:], restored, state["taken_over_at"])
+    if restored:
+        newer = [number for number in folder.numbers() if number > restored]
+    else:
+        newer = [each.number for each in backups if each.at > state["backup_at"]]
+    return Succession(None, lineage, newer)
+
+
+def _continuation(folder: BackupSet, source: Source, latest: Backup) -> Succession:
+    """Release 0.7.0 records no lineage, and lists what a takeover has left behind as lost."""
+    if latest.only_copies and not latest.lineage:
+        state = restoration_at(source.url)
+        if state and state["taken_over_at"]:
+            restored = _restored_among(folder.summaries(), state)
+            lineage = Lineage((state["cluster_id"],), restored, state["taken_over_at"])
+            return Succession(latest, lineage)
+    return Succession(latest, latest.lineage)
+
+
+def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:
+    """Returns the newest readable backup."""
+    for number in reversed(folder.numbers()):
+        try:
+            return folder.backup(number)
+        except Damaged as error:
+            if number not in folder.numbers():
+                return _latest(folder, reporter)  # it was pruned
+            reporter.warning(
+                f"{error}; check the folder with: gitquorum backup verify {folder.quoted}"
+            )
+    return None
+
+
+def _restored_among(backups: Sequence[Summary], state: RestorationState) -> int:
+    """Returns 0 if the restored backup has been pruned, or is in another folder."""
+    wanted = state["backup"], state["backup_at"], state["cluster_id"]
+    is_here = any((each.number, each.at, each.cluster_id) == wanted for each in backups)
+    return state["backup"] if is_here else 0
+
+
+def _is_later(theirs: str, ours: str) -> bool:
+    """A time in the future comes from a wrong clock, and keeps no cluster out."""
+    if not theirs:
+        return False
+    return datetime.fromisoformat(ours) < datetime.fromisoformat(theirs) <= datetime.now(UTC)
+
+
+def _replaced(folder: BackupSet) -> CommandError:
+    return CommandError(
+        f"another cluster has taken over the backups in {folder}. "
+        "If this one is to stay in use, it needs a new folder or prefix for its backups",
+        Exit.USAGE,
+    )
