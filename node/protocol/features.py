@@ -69,6 +69,7 @@ class Feature(Enum):
 
     BUCKET_ACCESS = 7, "a role, a private CA or a virtual host in a backup schedule"
     DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
+    RESTORED_ACCESS = 7, "giving a restored backup schedule the credentials of the restore"
     RECORD_ARCHIVES = 7, "moving old access records out of the packs"
     TOKEN_REMOVAL = 7, "removing job tokens a week after they have expired"
     COMPRESSED_BACKFILL = 7, "compressing old history while a node still downloads it"

@@ -11,6 +11,7 @@ from node.backup import (
     probe_destination,
     verify_backups,
 )
+from node.backup.secrets import destination_with
 from node.client import trust
 from node.client.errors import CommandError, Exit
 from node.client.progress import Silent
@@ -19,7 +20,6 @@ from node.client.wording import counted
 from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.command.schedule.secrets import destination_with
 from node.ports.backups import BackupJob, BackupResult
 from node.ports.errors import NodeError
 

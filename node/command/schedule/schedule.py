@@ -19,6 +19,7 @@ import typer
 from node.answers.backups import ScheduledBackup
 from node.answers.nodes import Health
 from node.backup import Destination, check_destination
+from node.backup.secrets import secrets_of, storable
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, first_alive, get
@@ -41,7 +42,6 @@ from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
 from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
 from node.command.schedule.removals import deleted_backups, dropped_retention, dropped_settings
-from node.command.schedule.secrets import secrets_of, storable
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
 from node.command.setup.machine import DryRun, machine_of, show_first

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from node.backup import CredentialSource, Destination, writing
+from node.backup.secrets import secrets_of
 from node.client.errors import CommandError, Exit
 from node.command import own_folder
 from node.command.backup.machine import record_good_backup, save_schedule, shared_by
@@ -23,7 +24,6 @@ from node.command.local.home import Home
 from node.command.machine_node import as_owner_of
 from node.command.output import Output
 from node.command.schedule.folder import hand_over
-from node.command.schedule.secrets import secrets_of
 from node.command.setup import checks, service, setup, waiting
 from node.common.platform.operator_files import BackupSchedule, read_schedule
 from node.config import Config

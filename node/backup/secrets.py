@@ -6,10 +6,11 @@ from dataclasses import replace
 
 import msgspec
 
-from node.backup import CredentialSource, Destination
+from node.backup.destination import Destination
 from node.client.errors import CommandError, Exit
 from node.ports.errors import BucketFailed
 from node.protocol.features import Feature
+from node.storage.s3.credential_source import CredentialSource
 
 
 class _Secrets(msgspec.Struct, frozen=True, omit_defaults=True):
