@@ -37,6 +37,7 @@ PAUSE_MS_MAX: Mapping["Task", int] = {"backup": HOUR_MS, "verification": DAY_MS}
 INCOMPLETE_TRIES = 3
 """A run that adds an incomplete backup is repeated only this often before its next regular time.
 Each such backup counts among those that are kept, and would displace an older one."""
+FALLBACKS_MAX = 3
 
 Task = Literal["backup", "verification"]
 Hours = Literal[1, 2, 3, 4, 6, 8, 12, 24]
@@ -108,6 +109,8 @@ class Schedule(_Record, frozen=True):
     """It grows with each change and each request for a run, and makes a backup due at once."""
     secrets: str = ""
     """What opens the destination, encrypted like a webhook's secret."""
+    fallbacks: tuple[str, ...] = ()
+    """After a restore, the secrets to try if those fail. The first backup ends the choice."""
     timer: bool = False
     """Whether a systemd timer makes the backups. Its node then only reports them."""
     restored: bool = False
@@ -115,6 +118,10 @@ class Schedule(_Record, frozen=True):
     running: ScheduledRun | None = None
     backup: Results = Results()
     verification: Results = Results()
+
+    @property
+    def all_secrets(self) -> tuple[str, ...]:
+        return self.secrets, *self.fallbacks
 
     def results(self, task: Task) -> Results:
         return self.backup if task == "backup" else self.verification

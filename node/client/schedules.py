@@ -51,7 +51,6 @@ def set_schedule(
     plan: Plan,
     secrets: str,
     *,
-    restored: bool = False,
     is_empty: bool = False,
     basis: str = "",
 ) -> ScheduledBackup:
@@ -59,7 +58,6 @@ def set_schedule(
     body = {
         "plan": msgspec.to_builtins(plan),
         "secrets": secrets,
-        "restored": restored,
         "is_empty": is_empty,
     }
     if basis:
@@ -68,6 +66,15 @@ def set_schedule(
     if answer.status == 412:
         raise Outdated(f"cannot set the schedule: {answer.reason}")
     return _of_node(answer, plan.node, "cannot set the schedule")
+
+
+def set_restored_schedule(url: str, plan: Plan, box: str, fallbacks: list[str], given: str) -> None:
+    """``box`` and ``fallbacks`` are the saved secrets, which are encrypted.
+    A node of 0.7.0 accepts neither ``fallbacks`` nor the ``given`` secrets."""
+    body = {"plan": msgspec.to_builtins(plan), "secrets": box, "restored": True}
+    if fallbacks or given:
+        body |= {"fallbacks": fallbacks, "given": given}
+    request(url, "PUT", PATH, body=body).require("cannot set the schedule")
 
 
 def request_run(url: str, node: str) -> ScheduledBackup:

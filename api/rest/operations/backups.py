@@ -32,6 +32,10 @@ class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
     secrets: str = ""
     restored: bool = False
     """Whether the schedule comes from a backup. Its secrets are then encrypted already."""
+    fallbacks: tuple[str, ...] = ()
+    """Further encrypted secrets of a restored schedule."""
+    given: str = ""
+    """The secrets with which the restore has read the destination."""
     is_empty: bool = False
     """Whether the destination holds no backup, so that earlier results no longer apply."""
     basis: str = ""
@@ -63,7 +67,8 @@ class BackupRoutes:
         backups = self._service.backups
         actor = request.state.who.name
         if new.restored:
-            return await self._after(backups.restore(actor, new.plan, new.secrets))
+            saved = new.secrets, *new.fallbacks
+            return await self._after(backups.restore(actor, new.plan, *saved, given=new.given))
         return await self._after(self._set_after_trial(actor, new))
 
     async def _set_after_trial(self, actor: str, new: _NewSchedule) -> None:

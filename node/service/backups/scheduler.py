@@ -175,8 +175,30 @@ class BackupScheduler:
         return schedule is not None and schedule.running == claim
 
     async def _work(self, schedule: Schedule, task: Task) -> BackupResult:
+        """Tries the schedule's secrets in turn, and keeps the first that add a backup."""
+        if task == "verification" or not schedule.fallbacks:
+            return await self._run_job(schedule, task, schedule.secrets)
+        failures: list[BackupResult] = []
+        for box in schedule.all_secrets:
+            result = await self._run_job(schedule, task, box)
+            if result.number:
+                await self._keep_secrets(schedule, box)
+                return _after_fallback(result, failures[0]) if failures else result
+            failures.append(result)
+        return failures[0]
+
+    async def _keep_secrets(self, schedule: Schedule, box: str) -> None:
+        def chosen(found: Schedule | None) -> Schedule | None:
+            if found is None or found.all_secrets != schedule.all_secrets:
+                return found
+            return replace(found, secrets=box, fallbacks=())
+
+        with suppress(NodeError):  # the next backup tries them again
+            await self._schedules.change(SYSTEM, schedule.plan.key, chosen)
+
+    async def _run_job(self, schedule: Schedule, task: Task, box: str) -> BackupResult:
         try:
-            secrets = await self._schedules.decrypt(schedule.secrets)
+            secrets = await self._schedules.decrypt(box)
         except KeyRefused as refused:
             return BackupResult(error=str(refused))
         sources = sorted(self._present(), key=lambda node: node != self._me)
@@ -249,6 +271,13 @@ class BackupScheduler:
         await self._schedules.change(
             SYSTEM, key, lambda found: reported(found) if found == known else found
         )
+
+
+def _after_fallback(result: BackupResult, failure: BackupResult) -> BackupResult:
+    warning = (
+        f"the schedule now uses saved credentials, because the newer ones failed: {failure.error}"
+    )
+    return replace(result, warning="; ".join(filter(None, (warning, result.warning))))
 
 
 def _emptied(schedule: Schedule | None, plan: Plan) -> Schedule | None:

@@ -2,6 +2,7 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 
 import structlog
 from msgspec.structs import replace
@@ -10,6 +11,7 @@ from node.access.basis import BasisChanged
 from node.access.records import RecordRefused
 from node.answers.backups import ScheduledBackup
 from node.catalog.backup_schedules import (
+    FALLBACKS_MAX,
     Plan,
     Schedule,
     basis_of_plan,
@@ -87,12 +89,24 @@ class BackupSchedules:
         await self.change(actor, plan.key, edit)
         log.info("backup scheduled", destination=plan.destination, account=actor)
 
-    async def restore(self, actor: str, plan: Plan, box: str) -> None:
-        """Adopts a schedule from a backup, unless this cluster has its own."""
+    async def restore(self, actor: str, plan: Plan, *saved: str, given: str = "") -> None:
+        """Adopts a schedule from a backup, unless this cluster has one in use. It will try the
+        ``given`` secrets, and then those ``saved`` ones that this cluster can decrypt."""
         self.check(plan)
-        await self.decrypt(box)
-        restored = Schedule(plan, self._env.clock.wall_ms(), secrets=box, restored=True)
-        await self.change(actor, plan.key, lambda own: own or restored)
+        boxes = {given: encrypt_secret(given, await self._keys())} if given else {}
+        for box in saved:
+            with suppress(KeyRefused):
+                boxes.setdefault(await self.decrypt(box), box)
+        if not boxes:
+            raise KeyRefused("this cluster's hook.key cannot decrypt the schedule's secrets")
+
+        first, *fallbacks = boxes.values()
+        restored = Schedule(plan, self._env.clock.wall_ms(), secrets=first, restored=True)
+        if self._levels.current.allows(Feature.RESTORED_ACCESS):
+            restored = replace(restored, fallbacks=tuple(fallbacks[:FALLBACKS_MAX]))
+        await self.change(
+            actor, plan.key, lambda own: own if own and not self.is_held(own) else restored
+        )
 
     async def request_run(self, actor: str, key: str) -> None:
         await self.change(
