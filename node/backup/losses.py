@@ -54,7 +54,7 @@ class Losses:
         self._made = made
         self._not_uploaded = not_uploaded
         self._lineage = succession.lineage or Lineage()
-        self._takes_over = succession.latest is None
+        self._succession = succession
         self._superseded = set(succession.superseded)
         self._identity = Identity(source, folder)
         self._backup = lru_cache(2)(folder.backup)
@@ -65,8 +65,10 @@ class Losses:
     def find(self) -> tuple[OnlyCopy, ...]:
         """Versions before 0.5.0 did not check the history, so all backups since the last one with a
         list are compared."""
-        if self._takes_over and self._lineage.restored:
+        if self._succession.latest is None and self._lineage.restored:
             self._check_restored(self._lineage.restored)
+        for copy in self._succession.only_copies:
+            self._check(copy)
         previous = None
         for number, backup in self._folder.newest_first():
             changed = self._changed_since(number, backup, is_previous=not previous)

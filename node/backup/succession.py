@@ -9,11 +9,20 @@ choice loses nothing, because the other cluster's backups stay (``losses.py``).
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from node.answers.recovery import RestorationState
-from node.backup.backup_set import Backup, BackupSet, Damaged, Lineage, Summary
+from node.backup.backup_set import (
+    Backup,
+    BackupSet,
+    Damaged,
+    Lineage,
+    OnlyCopy,
+    Summary,
+    backup_file,
+)
 from node.backup.identity import is_from
 from node.backup.source import Source
 from node.catalog.restoration import held_back
@@ -34,6 +43,8 @@ class Succession:
     """``None`` unless this cluster has taken the folder over."""
     superseded: Sequence[int] = ()
     """In the first run after a takeover, the backups that are newer than the restored one."""
+    only_copies: Sequence[OnlyCopy] = ()
+    """Those that the newest backup lists, even if its tables are damaged."""
 
 
 def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succession:
@@ -41,7 +52,8 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
     latest = _latest(folder, reporter)
     if latest is None:
         return Succession()
-    if not latest.repositories or is_from(folder, latest, source):
+    count = latest.counted[0] if latest.counted else len(latest.repositories)
+    if not count or is_from(folder, latest, source):
         return _continuation(folder, source, latest)
 
     earlier = latest.lineage or Lineage()
@@ -64,26 +76,24 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
 
     restored = _restored_among(backups, state)
     lineage = Lineage(tuple(clusters)[-PREDECESSORS_MAX:], restored, state["taken_over_at"])
-    if restored:
-        newer = [number for number in folder.numbers() if number > restored]
-    else:
-        newer = [each.number for each in backups if each.at > state["backup_at"]]
-    return Succession(None, lineage, newer)
+    return Succession(None, lineage, _newer(backups, state), list(folder.only_copies(latest)))
 
 
 def _continuation(folder: BackupSet, source: Source, latest: Backup) -> Succession:
     """Release 0.7.0 records no lineage, and lists what a takeover has left behind as lost."""
-    if latest.only_copies and not latest.lineage:
-        state = restoration_at(source.url)
-        if state and state["taken_over_at"]:
-            restored = _restored_among(folder.summaries(), state)
-            lineage = Lineage((state["cluster_id"],), restored, state["taken_over_at"])
-            return Succession(latest, lineage)
-    return Succession(latest, latest.lineage)
+    only_copies = list(folder.only_copies(latest))
+    state = restoration_at(source.url) if only_copies and not latest.lineage else None
+    if not (state and state["taken_over_at"]):
+        return Succession(latest, latest.lineage, (), only_copies)
+    backups = [each for each in folder.summaries() if each.cluster_id == state["cluster_id"]]
+    restored = _restored_among(backups, state)
+    lineage = Lineage((state["cluster_id"],), restored, state["taken_over_at"])
+    return Succession(latest, lineage, _newer(backups, state), only_copies)
 
 
 def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:
-    """Returns the newest readable backup."""
+    """Returns the newest readable backup. If its tables are damaged, it has no repositories, but
+    still says whose folder this is."""
     for number in reversed(folder.numbers()):
         try:
             return folder.backup(number)
@@ -93,7 +103,18 @@ def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:
             reporter.warning(
                 f"{error}; check the folder with: gitquorum backup verify {folder.quoted}"
             )
+        with suppress(Damaged):
+            manifest = folder.manifest(backup_file(number))
+            if manifest.cluster_id:
+                return manifest
     return None
+
+
+def _newer(backups: Sequence[Summary], state: RestorationState) -> list[int]:
+    """Returns the backups that follow the restored one. Times decide only if that is not here."""
+    if _restored_among(backups, state):
+        return [each.number for each in backups if each.number > state["backup"]]
+    return [each.number for each in backups if each.at > state["backup_at"]]
 
 
 def _restored_among(backups: Sequence[Summary], state: RestorationState) -> int:

@@ -5,7 +5,7 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import suppress
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.ports.errors import ReadRefused, ReadUnavailable, StorageError, TransportError
+from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
 from node.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature
@@ -155,12 +155,8 @@ class NodeSnapshots:
 
     async def catch_up(self, repository: RepoId) -> None:
         """Waits until this node has all committed changes. Raises ``ReadUnavailable``."""
-        try:
+        with suppress(RepositoryAbsent):  # a repository that was deleted still has a history
             await self.present(repository)
-        except ReadUnavailable:
-            raise
-        except ReadRefused:
-            return  # a repository that was deleted still has a history
 
     async def proof(self, register: Register) -> Snapshot:
         """Returns a certified snapshot.
