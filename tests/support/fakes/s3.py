@@ -56,6 +56,8 @@ class Bucket(ThreadingHTTPServer):
         self.conditional = True
         self.wants_signed_headers = False
         """Ceph 19.2.6 does. gitquorum 0.7.0 does not sign Content-Type."""
+        self.limited_keys: dict[str, tuple[str, ...]] = {}
+        """Maps access keys to the only methods that they may use. A revoked key has none."""
         self.lock = threading.Lock()
         self.fault = ""
         self.verifies = True
@@ -178,6 +180,9 @@ class _Handler(BaseHTTPRequestHandler):
 
     def _exceeds_rights(self) -> bool:
         """Follows the policy in ``docs/run/backup-buckets.md``."""
+        for key, methods in self.server.limited_keys.items():
+            if f"Credential={key}/" in self.headers.get("Authorization", ""):
+                return self.command not in methods
         if f"Credential={APPENDER}/" not in self.headers.get("Authorization", ""):
             return False
         if self.command == "DELETE":
