@@ -441,6 +441,18 @@ async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from
     assert not site.forwarded
 
 
+async def test_a_full_voter_forwards_the_reads_of_a_backup_unless_they_are_local(site):
+    root = await site.account("root", admin=True)
+    full = site.voters[0]
+    await fill_disk(site, full)
+    read = partial(call, site, "GET", f"/snapshots/{WEB}", node=full)
+    assert (await read()).status == 403
+    assert (await read(token=root.token, X_Gitquorum_Consistency="local")).status == 200
+    assert not site.forwarded
+    assert (await read(token=root.token)).status == 200
+    assert len(site.forwarded) == 1
+
+
 async def test_a_degraded_voter_declines_offers_and_serves_its_own_clients_if_all_others_refuse(
     site, monkeypatch
 ):

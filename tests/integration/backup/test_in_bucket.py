@@ -1,11 +1,16 @@
 """Backs up a node into an encrypted bucket or folder, and restores it."""
 
 import json
+from contextlib import contextmanager
+from functools import partial
 from hashlib import sha256
+from types import SimpleNamespace
+from unittest.mock import patch
 
 import pytest
 
 from node.backup import Destination, saved_keys, verify_backups
+from node.backup.rebuild import Rebuild
 from node.client.errors import Exit
 from node.client.restoration import record_takeover
 from node.client.uploads import upload_all
@@ -16,6 +21,7 @@ from node.crypto.invitations import Welcome
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
+from tests.support.fakes.journal import MemoryJournal
 from tests.support.fakes.s3 import APPENDER
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer
@@ -41,6 +47,17 @@ def node(tmp_path):
         upload_all(node.url, WEB, {sha256(CONTENT).hexdigest(): tmp_path / "large"}, Recorder())
         push_pointer(node, WEB, CONTENT)
         yield node
+
+
+@contextmanager
+def new_cluster(folder):
+    """A cluster's ID follows from the name of its first journal."""
+    journal = partial(MemoryJournal, journal="a-new-journal")
+    with (
+        patch("tests.support.in_process.runtime.MemoryJournal", journal),
+        operated(folder / "new") as new,
+    ):
+        yield new
 
 
 def push_pointer(node, name, content):
@@ -70,7 +87,7 @@ def test_an_encrypted_backup_shows_nothing_and_restores_everything(node, server,
     assert all(each.startswith(b"age-encryption.org/v1\n") for each in stored.values() if each)
     assert sha256(CONTENT).hexdigest() not in "".join(stored)
 
-    with operated(tmp_path / "new") as new:
+    with new_cluster(tmp_path) as new:
         assert restore(new.url, where, Recorder())["restored"] == [WEB]
         assert new.git("ls-remote", new.remote(WEB)).out == refs
         assert large_files(new) == 1
@@ -134,7 +151,7 @@ def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
     where = destination(server)
     backup(node.url, where, None, Recorder())
     before = dict(server.objects)
-    with operated(tmp_path / "new") as new:
+    with new_cluster(tmp_path) as new:
         server.requests.clear()
         restore(new.url, where, Recorder())
         assert {method for method, _ in server.requests} <= {"GET", "HEAD"}
@@ -146,6 +163,80 @@ def test_a_restored_cluster_writes_into_the_old_backups_only_once_it_takes_over(
         assert backup(new.url, where, 1, Recorder())["removed"] == [1, 2]
     with refused(Exit.USAGE, "another cluster has taken over"):
         backup(node.url, where, 1, Recorder())
+
+
+def damage(objects, kind):
+    for path in [each for each in objects if f".{kind}" in each]:
+        objects[path] = objects[path][:-1] + bytes([objects[path][-1] ^ 1])
+
+
+def test_noted_damage_is_replaced_once_with_a_key_that_cannot_overwrite(node, server):
+    where = destination(server, access_key=APPENDER)
+    backup(node.url, where, None, Recorder())
+    damage(server.objects, "lfs")
+    server.limited_keys["reader"] = ("GET",)
+    with refused(Exit.FAILED, "could not be noted"):
+        verify(destination(server, access_key="reader"), Recorder())
+    with refused(Exit.FAILED, "damaged: the next backup copies"):
+        verify(where, Recorder())
+
+    assert backup(node.url, where, None, Recorder())["large_files_copied"] == 1
+    verify(where, Recorder())
+    server.requests.clear()
+    backup(node.url, where, None, Recorder())
+    assert not [path for _, path in server.requests if ".lfs" in path]
+
+
+def test_a_folder_is_backed_up_and_pruned_during_its_verification(node, tmp_path, monkeypatch):
+    folder = tmp_path / "backups"
+    backup(node.url, folder, None, Recorder())
+    node.do("POST", "/repos", {"repo_id": "acme/later"})
+    made = []
+
+    def report(_):
+        if not made:
+            made.append(backup(node.url, folder, 1, Recorder()))
+
+    monkeypatch.setattr("node.backup.verify.Progress", lambda _: SimpleNamespace(report=report))
+    verified = verify_backups(folder, Recorder())
+    assert [each.number for each in verified.backups] == [2]
+    assert not verified.damages
+
+
+def test_a_takeover_keeps_only_the_newer_backups_even_if_tables_are_damaged(node, server, tmp_path):
+    where = destination(server)
+    backup(node.url, where, None, Recorder())
+    node.do("POST", "/repos", {"repo_id": "acme/unwanted"})
+    backup(node.url, where, None, Recorder())
+    superseded = [{"number": 2, "repository": "", "reason": "superseded"}]
+    with new_cluster(tmp_path) as new:
+        restore(new.url, where, Recorder(), number=1)
+        new.do("DELETE", f"/repos/{WEB}")
+        record_takeover(new.url)
+        first = backup(new.url, where, 1, Recorder())
+        assert first["only_copies"] == superseded
+        assert first["removed"] == [1]
+        assert restore(new.url, where, Recorder())["restored"] == []
+
+        damage(server.objects, "table")
+        assert backup(new.url, where, None, Recorder())["only_copies"] == superseded
+
+
+def test_a_repository_that_was_not_restored_protects_its_backup(node, tmp_path):
+    folder = tmp_path / "backups"
+    backup(node.url, folder, None, Recorder())
+    with new_cluster(tmp_path) as new:
+        with (
+            patch.object(Rebuild, "all", side_effect=KeyboardInterrupt),
+            pytest.raises(KeyboardInterrupt),
+        ):
+            restore(new.url, folder, Recorder(), number=1)
+        record_takeover(new.url)
+        unfinished = [{"number": 1, "repository": WEB, "reason": "unfinished"}]
+        for _ in range(2):
+            assert backup(new.url, folder, 1, Recorder())["only_copies"] == unfinished
+        restore(new.url, folder, Recorder(), number=1)
+        assert backup(new.url, folder, 1, Recorder())["only_copies"] == []
 
 
 def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_path):
