@@ -74,7 +74,8 @@ def remove_the_schedule(s):
 @cluster_check
 def only_completed_backups_are_reported(s):
     schedule = s.model.schedule
-    answer = s.read("/-/backup-schedules")["schedules"]
+    # ``takeovers.py`` checks the schedule of a bucket.
+    answer = [each for each in s.read("/-/backup-schedules")["schedules"] if each["node_id"]]
     shown = [each["destination"] for each in answer]
     require(shown == ([schedule.folder] if schedule else []), f"the schedules are {shown}")
     if not schedule:
