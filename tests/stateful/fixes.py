@@ -1,10 +1,14 @@
 """The bug fixes that ``--without`` can remove: those of stored data, and those in
 ``rights/fixes.py``."""
 
+from node.backup import schedule, succession
+from node.backup.damage import DamageNotes
+from node.backup.losses import Losses
 from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch
 from node.service.admin.mirror_rollbacks import MirrorRollbacks
+from node.service.backups import schedules
 from node.service.repositories import sweeps
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
@@ -18,7 +22,48 @@ def _of_mirrors(name, rule, removes, *patches):
     return Mutation(name, "docs/reference/mirrors.md", removes, patches, scenario=rule)
 
 
+def _of_backups(name, rule, removes, *patches):
+    return Mutation(name, "docs/reference/backups.md", removes, patches, scenario=rule)
+
+
 _FIXES = (
+    _of_backups(
+        "damage-replaced",
+        "damage_a_backup",
+        "A backup replaces the files that a verification has named.",
+        replaced(DamageNotes, "write", lambda *_: True),
+    ),
+    _of_backups(
+        "takeover-accepted",
+        "take_over_repeatedly",
+        "What a takeover has left behind is no loss.",
+        replaced(succession, "_newer", lambda *_: []),
+        replaced(Losses, "_precedes_takeover", lambda *_: False),
+    ),
+    _of_backups(
+        "takeover-keeps",
+        "take_over_repeatedly",
+        "All backups that are newer than the restored one stay.",
+        replaced(succession, "_newer", lambda *_: []),
+    ),
+    _of_backups(
+        "takeover-repeated",
+        "take_over_repeatedly",
+        "A cluster may take over from one that has taken over itself.",
+        replaced(succession, "_is_later", lambda theirs, ours: bool(theirs)),
+    ),
+    _of_backups(
+        "restored-key",
+        "take_over_repeatedly",
+        "A restored schedule uses the key that the restore was given.",
+        replaced(schedule, "secrets_of", lambda *_: ""),
+    ),
+    _of_backups(
+        "saved-key",
+        "take_over_repeatedly",
+        "A restored schedule falls back on its saved key.",
+        replaced(schedules, "FALLBACKS_MAX", 0),
+    ),
     _fix(
         "orphans-kept",
         "collect_automatically",

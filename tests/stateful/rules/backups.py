@@ -46,12 +46,12 @@ def prune(s):
         s.write_randomly(2)
         back_up(s, 30)
     keep = s.pick((1, 1, 2))
-    before = _files(s)
+    before = stored_files(s)
     planned = s.cluster.operate(
         "backup", "prune", folder_of(s), "--keep", keep, "--dry-run", "--json"
     )
     require(
-        not planned.code and _files(s) == before,
+        not planned.code and stored_files(s) == before,
         f"the dry run failed, or changed the folder: {planned.err}",
     )
     numbers = set(s.backups.saved)
@@ -155,7 +155,7 @@ def follow_folder(s):
     backups = s.backups
     numbers = {
         int(found[1])
-        for name, size in _files(s).items()
+        for name, size in stored_files(s).items()
         if (found := re.search(r"/backups/(\d+)\.json", name)) and size != len(TOMBSTONE)
     }
     note_recovered(s)
@@ -182,7 +182,7 @@ def follow_folder(s):
         s.cluster.must("backup", "verify", folder_of(s))
 
 
-def _files(s):
+def stored_files(s):
     if s.backups.store == "bucket":
         prefix = f"/files/backups-{s.backups.folder}/"
         objects = s.cluster.bucket.objects.items()

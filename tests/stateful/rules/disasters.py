@@ -42,9 +42,7 @@ def lose_all_disks(s):
     if backups.back_up(s).code:
         raise NoEffect
     last_of_original = max(s.backups.saved)
-    s.cluster.found_again()
-    _pause_mirrors(s)
-    _replace_model(s, Model())
+    replace_cluster(s)
     if s.chance(0.5):
         back_up_and_keep_one(s)
     newest = s.backups.saved and max(s.backups.saved)
@@ -54,6 +52,12 @@ def lose_all_disks(s):
     require(not s.cluster.operate("take-over").code, "the takeover has failed")
     require(not _awaits_takeover(s), "the cluster still waits after the takeover")
     s.backups = Backups(s.backups.folder + 1, s.backups.store)
+
+
+def replace_cluster(s):
+    s.cluster.found_again()
+    _pause_mirrors(s)
+    _replace_model(s, Model())
 
 
 def put_back_cold_copy(s):
