@@ -21,7 +21,7 @@ from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.ports.backups import BackupJob, BackupResult
-from node.ports.errors import NodeError
+from node.ports.errors import BucketFailed, NodeError
 
 SOURCES_MAX = 3
 """If this many nodes fail in turn, the cause is elsewhere."""
@@ -78,7 +78,7 @@ def _from_healthy_node(job: BackupJob, destination: Destination, home: Home) -> 
         except NodeSilent:
             continue
         except CommandError as error:
-            if error.code is not Exit.UNAVAILABLE:
+            if error.code is not Exit.UNAVAILABLE or isinstance(error.__cause__, BucketFailed):
                 raise
     return make_backup(last, destination, Silent(), keep=keep, keys=keys)
 
