@@ -30,11 +30,11 @@ def take_over_repeatedly(s):
         s.attempt(refs.push_commit)
         _back_up(s, backups.folder_of(s), "--keep", 30, "--verify-every", 0)
         superseded = set()
-        for _ in range(2):
+        for key_kind in s.rng.sample(("new", "reader"), 2):
             chosen = s.pick(s.backups.saved)
             superseded.discard(chosen)
             superseded.update(number for number in s.backups.saved if number > chosen)
-            _take_over(s, chosen)
+            _take_over(s, chosen, key_kind)
             s.attempt(refs.push_commit)
             _back_up(s, "--now")
         _give_up(s, superseded)
@@ -42,30 +42,28 @@ def take_over_repeatedly(s):
     s.backups = Backups(s.backups.folder + 1, s.backups.store)
 
 
-def _take_over(s, number):
+def _take_over(s, number, key_kind):
     hook_key = (s.cluster.nodes[0].folder / "hook.key").read_bytes()
     disasters.replace_cluster(s)
     for node in s.cluster.nodes:  # as ``setup --restore`` does
         (node.folder / "hook.key").write_bytes(hook_key)
-    key = _key_for_restore(s)
+    key = _key_for_restore(s, key_kind)
     with patch.dict(os.environ, {KEY: key}):
         restores.restore_fully(s, "--number", number)
     s.cluster.must("take-over")
     s.counts[EARLIER] += number < max(s.backups.saved)
 
 
-def _key_for_restore(s):
-    """Returns the schedule's key, a replacement for it, or a key that can only read."""
+def _key_for_restore(s, kind):
+    """Returns a key that can only read, or one that replaces the schedule's."""
     limited = s.cluster.bucket.limited_keys
-    kind = s.pick(("same", "new", "reader")) if s.backups.store == "bucket" else "same"
-    s.cluster.record(f"the restore gets this key: {kind}")
+    s.cluster.record(f"the restore gets a {kind} key")
     if kind == "reader":
         limited["reader"] = ("GET", "HEAD")
         return "reader"
-    if kind == "new":
-        limited[os.environ[KEY]] = ()
-        os.environ[KEY] = f"key-{next(s.numbers)}"
-        s.counts[NEW_KEY] += 1
+    limited[os.environ[KEY]] = ()
+    os.environ[KEY] = f"key-{next(s.numbers)}"
+    s.counts[NEW_KEY] += s.backups.store == "bucket"
     return os.environ[KEY]
 
 
