@@ -30,6 +30,7 @@ from node.common.text.printable import printable_lines
 from node.config import Config
 from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import Position, TxnId
+from node.protocol.model.names import RESTORE_HEADER
 from node.service.read.reads import ReadConsistency
 
 Header = tuple[bytes, bytes]
@@ -84,6 +85,11 @@ class GitExchange:
         """How many bytes of the request are drained after the response, and for how long."""
         self._scope = scope
         self._send = send
+
+    @property
+    def claims_restore(self) -> bool:
+        """Whether the client says that it is ``gitquorum restore``. Any client can say so."""
+        return RESTORE_HEADER.lower().encode() in self.headers
 
     @property
     def site_url(self) -> str:

@@ -57,6 +57,10 @@ LINGER_BYTES = 1024**4
 """The drain limit is effectively infinite, so that even a client far above ``pack_bytes_max`` sees
 why its push failed."""
 
+RESTORED_BYTES_MAX = 1024**4
+"""The limit on the body of a push that claims to be a restore's. Unless it is one, the store still
+refuses the pack at ``pack_bytes_max``."""
+
 USE_IMPORT = (
     "send it in pieces with: gitquorum repo import --update PATH OWNER/REPO, which copies all refs "
     "of PATH and its default branch, so use a clone without private branches or stashes"
@@ -82,6 +86,8 @@ async def receive_pack(
 ) -> None:
     """Answers ``POST …/git-receive-pack`` for a repository that exists."""
     bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
+    if exchange.claims_restore:
+        bytes_max = RESTORED_BYTES_MAX
     pieces = exchange.body.pieces(bytes_max, "the pack", USE_IMPORT)
     with Share(budget, config.push_commands_bytes_max) as share:
         async with aclosing(pieces):

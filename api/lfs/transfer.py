@@ -26,7 +26,9 @@ async def upload(call: Call, sha256: str) -> None:
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
         register = await call.newest_register()
-        outcome = await call.service.files.upload(register, file, pieces, by=call.by)
+        outcome = await call.service.files.upload(
+            register, file, pieces, by=call.by, restores=exchange.claims_restore
+        )
         call.committed(outcome)
     await call.answer({})
 

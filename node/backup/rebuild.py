@@ -452,7 +452,10 @@ class Rebuild:
                 self._source.url, wanted.name, objects.path, self._reporter, purpose="restore"
             )
             sender.missing_files = True  # the large files are uploaded after the refs
-            if rest.refs and (size >= LARGE_BYTES or self._rights.protections.inherits(name)):
+            # If the repository has refs or inherits rules, only the marker shows that this is a
+            # restore.
+            needs_marker = sender.refs or self._rights.protections.inherits(name)
+            if rest.refs and (size >= LARGE_BYTES or needs_marker):
                 sender.mark_incomplete()
             # Restore statuses and releases first. Otherwise a client could write a new status
             # before the saved one is restored.
@@ -469,7 +472,7 @@ class Rebuild:
 
     def _upload(self, name: RepoId, files: Sequence[LargeFile]) -> None:
         due = {str(each.sha256): partial(self._intact, name, each.sha256) for each in files}
-        upload_all(self._source.url, name, due, self._reporter)
+        upload_all(self._source.url, name, due, self._reporter, restores=True)
 
     def _intact(self, name: RepoId, sha256: str) -> Path | None:
         try:

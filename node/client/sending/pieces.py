@@ -87,7 +87,9 @@ class Sender:
         tips = set(changed.values())
         scratch = self._local.path / "piece.pack"
         pack_bytes_max = self.limits.get("pack_bytes_max", PACK_BYTES_MAX)
-        splitter = Splitter(self._local, self.refs.values(), pack_bytes_max, scratch)
+        splitter = Splitter(
+            self._local, self.refs.values(), pack_bytes_max, scratch, may_exceed=self._restores
+        )
         try:
             pack = splitter.whole(tips) or self._send_pieces(splitter, tips)
             self._push(changed, pack, head)

@@ -22,7 +22,7 @@ from node.client.rest import (
     has_quorum,
 )
 from node.protocol.model.metadata_refs import RESTORE_OPTION, is_metadata
-from node.protocol.model.names import RESTORED_REFS_OPTION
+from node.protocol.model.names import RESTORE_HEADER, RESTORED_REFS_OPTION
 from node.protocol.model.object_format import ObjectFormat, is_zero
 
 CAPABILITIES = "report-status side-band-64k atomic agent=gitquorum-import"
@@ -48,8 +48,8 @@ def push(
     new objects are needed.
 
     ``old`` maps existing refs to their current values. An all-zero new value deletes a ref.
-    ``missing_files`` acts like ``git push -o missing-files``. ``restores`` tells webhooks that the
-    refs are not new.
+    ``missing_files`` acts like ``git push -o missing-files``. ``restores`` tells the node that the
+    refs are not new, so that neither webhooks nor the policy for pushes apply.
 
     Raises:
         CommandError: code UNKNOWN if the refs may still be written. Any other code means that they
@@ -66,6 +66,8 @@ def push(
         "Content-Length": str(size),
         **authorization(url),
     }
+    if restores:
+        headers[RESTORE_HEADER] = "1"
     repeats = Repeats(lambda: has_quorum(url))
     try:
         while True:

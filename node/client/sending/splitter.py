@@ -45,10 +45,18 @@ class _TooLarge(Exception):
 
 class Splitter:
     def __init__(
-        self, local: LocalRepository, held: Iterable[str], pack_bytes_max: int, scratch: Path
+        self,
+        local: LocalRepository,
+        held: Iterable[str],
+        pack_bytes_max: int,
+        scratch: Path,
+        *,
+        may_exceed: bool = False,
     ) -> None:
         """``held`` lists the objects that the destination's refs point to.
-        Packs are written to the ``scratch`` file."""
+        Packs are written to the ``scratch`` file. With ``may_exceed``, an object that cannot be
+        split is sent even if it is above the limit."""
+        self._may_exceed = may_exceed
         self.total_bytes = 0
         """The estimated size of all pieces. It is set before the first piece is yielded."""
         self._local = local
@@ -124,22 +132,25 @@ class Splitter:
             sorted((oid, size) for oid, kind, size in objects if kind == "blob")
         ):
             yield from self._of_blobs(group)
-        pack = self._pack([tip])
-        if not pack:
-            raise self._refusal(f"object {tip} without its files")
-        yield self._piece(pack, {tip})
+        yield self._indivisible(tip, f"object {tip} without its files")
 
     def _of_blobs(self, blobs: Sequence[str]) -> Iterator[Piece]:
         tree = self._local.run("mktree", given=(f"100644 blob {oid}\t{oid}" for oid in blobs))
         if tree in self._offered:
             self._held.add(tree)
+        elif len(blobs) == 1:
+            yield self._indivisible(tree, f"the file with object ID {blobs[0]}")
         elif pack := self._pack([tree]):
             yield self._piece(pack, {tree})
-        elif len(blobs) > 1:
+        else:
             for half in _halves(blobs):
                 yield from self._of_blobs(half)
-        else:
-            raise self._refusal(f"the file with object ID {blobs[0]}")
+
+    def _indivisible(self, tip: str, what: str) -> Piece:
+        pack = self._pack([tip], limited=not self._may_exceed)
+        if not pack:
+            raise self._refusal(what)
+        return self._piece(pack, {tip})
 
     def _piece(self, pack: Path, tips: set[str]) -> Piece:
         self._held |= tips
@@ -190,7 +201,7 @@ class Splitter:
     def _range(self, tips: Iterable[str]) -> list[str]:
         return [*sorted(tips), *(f"^{oid}" for oid in sorted(self._held))]
 
-    def _pack(self, tips: Iterable[str]) -> Path | None:
+    def _pack(self, tips: Iterable[str], *, limited: bool = True) -> Path | None:
         arguments = "pack-objects", "--revs", "--stdout", "--delta-base-offset", "--quiet"
         with suppress(_TooLarge):
             with (
@@ -199,7 +210,7 @@ class Splitter:
             ):
                 while block := output.read(BLOCK_BYTES):
                     file.write(block)
-                    if file.tell() > self._bytes_max:
+                    if limited and file.tell() > self._bytes_max:
                         raise _TooLarge
             return self._scratch
         return None

@@ -53,6 +53,9 @@ RESTORED_REFS_OPTION = b"restored-refs"
 as new, so only a cluster admin may use the option."""
 RESTORED_PUSH_KEY_PREFIX = "restored "
 """Marks such a push in history. Clients' keys never contain a space."""
+RESTORE_HEADER = "X-Gitquorum-Restore"
+"""Marks the uploads of ``gitquorum restore``, which may exceed the limits on size. Only a cluster
+admin gains anything by it."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")

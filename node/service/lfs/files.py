@@ -174,6 +174,13 @@ class LargeFileService:
     def _refusal(
         self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True
     ) -> NodeError | None:
+        too_large = self._size_refusal(register, file, coming_bytes)
+        return too_large or self._room_refusal(register, file, coming_bytes, copied=copied)
+
+    def _size_refusal(
+        self, register: Register, file: LargeFile, coming_bytes: int
+    ) -> NodeError | None:
+        """Applies the limits that the operator has chosen."""
         config = self._env.config
         new = file.sha256 not in register.files
         if file.size_bytes > config.lfs_file_bytes_max:
@@ -185,7 +192,13 @@ class LargeFileService:
         if new and 0 < config.lfs_repository_bytes_max < total:
             most = f"{config.lfs_repository_bytes_max:,} bytes (lfs_repository_bytes_max)"
             return FileTooLarge(f"the large files of a repository may total at most {most}")
-        if new and len(register.files) >= FILES_MAX:
+        return None
+
+    def _room_refusal(
+        self, register: Register, file: LargeFile, coming_bytes: int = 0, *, copied: bool = True
+    ) -> NodeError | None:
+        config = self._env.config
+        if file.sha256 not in register.files and len(register.files) >= FILES_MAX:
             return FileTooLarge(f"a repository may have at most {FILES_MAX:,} large files")
         if self._disk.failed:
             return DiskFailed(self._disk.failed)
@@ -195,10 +208,17 @@ class LargeFileService:
         return None
 
     async def upload(
-        self, register: Register, file: LargeFile, pieces: AsyncIterator[bytes], *, by: Credential
+        self,
+        register: Register,
+        file: LargeFile,
+        pieces: AsyncIterator[bytes],
+        *,
+        by: Credential,
+        restores: bool = False,
     ) -> Outcome:
         """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the
         bucket has it. The client's write access is checked again after the last byte has arrived.
+        If a cluster admin ``restores`` the file, quotas and the limits on size do not apply.
 
         Raises (the file is then not added to the repository):
             FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. Exceptions from
@@ -207,14 +227,16 @@ class LargeFileService:
         name = RepositoryName.parse(register.name)
         admit = partial(self._access.require, by, Right.WRITE, name.key)
         who = await admit()
+        if restores:
+            await self._access.require(by, Right.ADMIN)
         txn = self._env.entropy.txn_id()
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any
         # number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
-        refusal = self._refusal(register, file)
+        refusal = self._room_refusal(register, file) if restores else self._refusal(register, file)
         if refusal:
             raise refusal
-        added_bytes = 0 if file.sha256 in register.files else file.size_bytes
+        added_bytes = 0 if restores or file.sha256 in register.files else file.size_bytes
         reservation = await self._quotas.reserve(register.repository, added_bytes)
         with reservation, self._storage.store.files.kept([file]):
             try:

@@ -3,12 +3,13 @@ branch is admitted here too, because the same protection rules apply to it. Only
 restores may push the hidden refs of metadata."""
 
 from collections.abc import Sequence
+from dataclasses import replace
 from functools import partial
 
 from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.catalog.repositories import Resolved
 from node.peers.catalog import Catalog
-from node.ports.errors import AccessRefused
+from node.ports.errors import AccessRefused, HistorySkipped
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -31,6 +32,7 @@ from node.service.write.protection import ProtectionVerdict, Protector, Requirem
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher, Pusher
 from node.service.write.request import Admit
+from node.service.write.restores import RESTORED_PACK_BYTES, continues_restore, is_from_backup
 from node.service.write.revalidation import Revalidation
 from node.service.write.writes import Writes
 
@@ -77,6 +79,10 @@ class ClientPushes:
 
         if RESTORED_REFS_OPTION in request.options:
             await self._access.require(by, Right.ADMIN)
+            if await self._is_part_of_restore(request):
+                client.obeys_quotas = False
+                client.obeys_pre_receive = False
+                request = replace(request, source_bytes=RESTORED_PACK_BYTES)
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
 
@@ -86,6 +92,15 @@ class ClientPushes:
         restorer.access_version = client.access_version
         restorer.may_lack_files = client.may_lack_files
         return await self._pushes.run(request, restorer)
+
+    async def _is_part_of_restore(self, request: PushRequest) -> bool:
+        register = await self._reads.read(request.name, Consistency.LINEARIZABLE)
+        if not continues_restore(register, request.commands):
+            return False
+        try:
+            return await is_from_backup(self._journal, register)
+        except HistorySkipped:
+            return False
 
     async def push_release(self, request: PushRequest, by: Credential) -> Outcome:
         who = await self._access.require(by, Right.WRITE, request.name.key)

@@ -29,25 +29,22 @@ from node.config import Config
 from node.ports.errors import AccessRefused
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
-from node.protocol.model.change import ChangeKind, RefUpdate
+from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Oid, RefName, RepoId
-from node.protocol.model.names import RESTORE_KEY_PREFIX, TEMPORARY_PREFIXES, RepositoryName
+from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
+from node.service.write.restores import is_from_backup
 from node.service.write.revalidation import Revalidation
 
 REWINDS_MAX = 64
 """The maximum number of refs in one push whose ancestry git checks, and of commits whose statuses
 are read."""
 _TOO_MANY = f"more than {REWINDS_MAX} protected refs in one push, push it again"
-
-CREATION_WITHIN = 16
-"""How many changes are searched for a repository's creation.
-Only handovers and labels can precede it."""
 
 JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
@@ -130,6 +127,8 @@ class Protector:
         quarantine: Quarantine,
         revalidation: Revalidation,
         options: Sequence[bytes] = (),
+        *,
+        runs_program: bool = True,
     ) -> ProtectionVerdict:
         """Applies the protection rules, then runs the hook with the push's ``options``, and passes
         its output to ``say``. If the rules refuse a ref, they are reloaded and applied again,
@@ -157,7 +156,7 @@ class Protector:
             # Skip the hook: if it forbade deleting these refs, an import or restore could never
             # finish.
             return judged
-        if self._program:
+        if self._program and runs_program:
             reason = await self._by_program(
                 name=name,
                 who=who,
@@ -199,16 +198,7 @@ class Protector:
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
     async def _is_from_backup(self, register: Register) -> bool:
-        """Whether a restore has created the repository.
-        Raises ``HistorySkipped`` if this node lacks that change."""
-        history = await self._journal.history(
-            register.repository, register.deleted_at_version, CREATION_WITHIN
-        )
-        for entry in history:
-            if entry.change.kind is ChangeKind.CREATE:
-                key = entry.change.requests[0].key or ""
-                return key.startswith(RESTORE_KEY_PREFIX)
-        return False
+        return await is_from_backup(self._journal, register)
 
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
         return required_of_head(self._access.state, who, name.key)

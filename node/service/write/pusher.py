@@ -63,6 +63,7 @@ class ClientPusher(Pusher):
 
     by: Credential
     obeys_quotas = True
+    obeys_pre_receive = True
     shows_options = True
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
 
@@ -115,5 +116,6 @@ class ClientPusher(Pusher):
             quarantine=quarantine,
             revalidation=revalidation,
             options=self._options,
+            runs_program=self.obeys_pre_receive,
         )
         return self._judged

@@ -172,16 +172,27 @@ class Intake:
         try:
             async with self.shared.turn(small=rest is None):
                 if rest is None:
-                    self.small = True
-                    return await self.shared.validator.validate(
-                        head, self.repository, self.object_format, self._txn
-                    )
+                    return await self._buffered(head)
                 return await self._streamed(head, rest)
         except PackRefused as refused:
             lacks = self._shallow and "did not receive expected object" in str(refused)
             if lacks and not await self.shared.threads.run(self._has_all, self._shallow):
                 raise PackRefused("shallow update not allowed") from refused
             raise
+
+    async def _buffered(self, pack: bytes) -> Indexed:
+        """Indexes a small pack. The validator applies the limits for clients, so a pack that is
+        exempt from them gets a second attempt."""
+        self.small = True
+        try:
+            return await self.shared.validator.validate(
+                pack, self.repository, self.object_format, self._txn
+            )
+        except PackRefused:
+            if not self._source_bytes:
+                raise
+        self.small = False
+        return await self._streamed(b"", _as_stream(pack))
 
     async def _streamed(self, head: bytes, rest: AsyncIterator[bytes]) -> Indexed:
         """Indexes a large pack.
@@ -449,6 +460,10 @@ async def _output(process: GitProcess, index_pack: IndexPack) -> bytes:
     except TimeoutError as error:
         raise index_pack.too_slow() from error
     return output
+
+
+async def _as_stream(pack: bytes) -> AsyncIterator[bytes]:
+    yield pack
 
 
 async def _sealed(

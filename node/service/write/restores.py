@@ -1,0 +1,49 @@
+"""Recognizes the pushes of ``gitquorum restore``.
+
+They bring back what a cluster has accepted before, so ``pre_receive``, quotas and the limits on a
+pack's size do not apply to them. Such a push comes from a cluster admin, goes to a repository that
+a restore has created and not finished, and changes no existing ref.
+"""
+
+from collections.abc import Sequence
+
+from node.access.protect import is_being_restored
+from node.ports.journal import Journal
+from node.protocol.model.change import ChangeKind
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.names import INCOMPLETE_PREFIXES, RESTORE_KEY_PREFIX
+from node.protocol.model.register import Register
+from node.service.write.command import Command
+
+CREATION_WITHIN = 16
+"""How many changes are searched for a repository's creation.
+Only handovers and labels can precede it."""
+
+RESTORED_PACK_BYTES = 4 * 1024**3
+"""git gets as much CPU time for a restored pack as for the maintenance of this many bytes."""
+
+_MARKERS = tuple(f"{prefix}restore/" for prefix in INCOMPLETE_PREFIXES)
+
+
+def continues_restore(register: Register, commands: Sequence[Command]) -> bool:
+    """Whether a restore could send these commands to a repository that it has created."""
+    if any(command.old != ZERO_OID for command in commands):
+        return False
+    if all(command.ref.startswith(_MARKERS) for command in commands):
+        return True
+    return is_being_restored(register.refs) or any(
+        marker.removesuffix("/") in register.refs.folders for marker in _MARKERS
+    )
+
+
+async def is_from_backup(journal: Journal, register: Register) -> bool:
+    """Whether a restore has created the repository.
+    Raises ``HistorySkipped`` if this node lacks that change."""
+    history = await journal.history(
+        register.repository, register.deleted_at_version, CREATION_WITHIN
+    )
+    for entry in history:
+        if entry.change.kind is ChangeKind.CREATE:
+            key = entry.change.requests[0].key or ""
+            return key.startswith(RESTORE_KEY_PREFIX)
+    return False
