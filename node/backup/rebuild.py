@@ -15,6 +15,7 @@ restored under another name.
 
 import secrets
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from itertools import count
@@ -22,7 +23,7 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.answers.outcomes import Created
-from node.backup.backup_set import Backup, BackupSet, Damaged, file_of
+from node.backup.backup_set import Backup, BackupSet, Damaged, backup_file, file_of
 from node.backup.identity import CONTINUING, Identity, Origin, Relation
 from node.backup.objects import lists_in, objects_of
 from node.backup.omissions import relations
@@ -39,7 +40,7 @@ from node.client.disk_map import DiskMap
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
 from node.client.repositories import format_field
-from node.client.rest import NodeAnswer
+from node.client.rest import NodeAnswer, NodeSilent, has_quorum
 from node.client.sending.pieces import Sender
 from node.client.uploads import upload_all
 from node.client.wording import counted, megabytes
@@ -72,6 +73,12 @@ _MISMATCHES: Mapping[Relation, str] = {
 
 def is_system(name: str) -> bool:
     return name.startswith(f"{SYSTEM}/")
+
+
+def _is_outage(error: Exception) -> bool:
+    if isinstance(error, CommandError):
+        return error.code is Exit.UNAVAILABLE
+    return isinstance(error, NodeSilent)
 
 
 def _left_by_another_run(name: RepoId, command: str) -> CommandError:
@@ -126,8 +133,8 @@ class Rebuild:
         self._finish = finish
 
     def all(self, names: Sequence[RepoId]) -> None:
-        """Restores the repositories with these saved names.
-        Raises ``CommandError`` if the cluster is unavailable."""
+        """Restores the repositories with these saved names. One that fails does not stop the rest.
+        Raises ``CommandError`` if the cluster or the backup is unavailable."""
         progress = Progress(self._reporter)
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
@@ -136,13 +143,23 @@ class Rebuild:
                 written = self._one(self.ids[saved_name], name)
                 results = self._report.restored if written else self._report.existing
                 results[name] = None
-            except (CommandError, Damaged) as error:
-                if isinstance(error, CommandError) and error.code is Exit.UNAVAILABLE:
-                    raise CommandError(
-                        f"stopped at {name}: {error}; run the command again to continue", error.code
-                    ) from error
+            except (CommandError, Damaged, NodeSilent, OSError) as error:
+                if _is_outage(error):
+                    self._require_both_ends(name, error)
+                    self._report.has_outage = True
                 self._report.failed[name] = str(error)
                 self._reporter.warning(f"{name} is not restored: {error}")
+
+    def _require_both_ends(self, name: RepoId, outage: Exception) -> None:
+        """Ends the restore if the cluster or the backup is unavailable as a whole, because every
+        other repository would only wait for the same error."""
+        if has_quorum(self._source.url):
+            with suppress(CommandError):
+                self._folder.records.read(backup_file(self._order.number))
+                return
+        raise CommandError(
+            f"stopped at {name}: {outage}; run the command again to continue", Exit.UNAVAILABLE
+        ) from outage
 
     def find_own(self) -> None:
         """Adds the repositories that an earlier attempt has created to ``own``. Writes nothing."""
@@ -184,7 +201,7 @@ class Rebuild:
         origin = None if is_from_this_snapshot else self._unfinished(key, name, found, digest)
         if origin:
             new_name = name if name != self._rights.owners.repository(origin.name) else ""
-            trust_names = self._order.trust_names or self._rights.is_new
+            trust_names = self._order.trust_names or self._rights.has_saved_names
             self._finish_from(Order(origin.number, (origin.name,), new_name, trust_names))
             self._begun.add(name)
             if name in self._report.failed:

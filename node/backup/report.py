@@ -9,7 +9,7 @@ from node.answers.recovery import RestorationState
 from node.backup.backup_set import BackupSet
 from node.backup.identity import Relation
 from node.backup.owners import Owners
-from node.client.errors import CommandError
+from node.client.errors import CommandError, Exit
 from node.client.restoration import takeover_advice
 from node.client.wording import counted, listed, some
 
@@ -78,6 +78,10 @@ class Report:
     """The restored repositories that were incomplete at the backup."""
     unconfirmed_rights: set[str] = field(default_factory=set)
     """The repositories whose saved rights were due, but may be those of another repository."""
+    namesakes: set[str] = field(default_factory=set)
+    """See ``Rights.namesakes``."""
+    has_outage: bool = False
+    """Whether a repository has failed because something was unavailable."""
     restoration: RestorationState | None = None
 
     def as_json(self) -> dict[str, Any]:
@@ -138,7 +142,14 @@ class Report:
                 else "fix the errors above"
             )
             raise CommandError(
-                f"{failed} not restored; {advice}, then run the same command to continue"
+                f"{failed} not restored; {advice}, then run the same command to continue",
+                Exit.UNAVAILABLE if self.has_outage else Exit.FAILED,
+            )
+        if self.namesakes:
+            raise CommandError(
+                f"the rights of {some(sorted(self.namesakes))} are not restored, because an "
+                "account or group got that name after the restore began. If it is meant to be the "
+                "saved one, run the command above"
             )
         if self.unconfirmed_rights:
             raise CommandError(

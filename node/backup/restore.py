@@ -112,8 +112,12 @@ class RestoreRun:
         self._identity = Identity(source, folder)
         self._notes = Notes(folder)
         self._announced: set[int] = set()
+        self._is_whole = False
+        """Whether the operator has asked for everything. Single repositories may still come from
+        earlier backups."""
 
     def restore_cluster(self, order: Order) -> None:
+        self._is_whole = not order.only
         request = self._source.cluster_id, order.new_name, *order.only
         resumed = self._resume(order, request) if self._any_backup else []
         if resumed and order.new_name:
@@ -141,7 +145,7 @@ class RestoreRun:
             self._await_takeover(order.number, backup, rights)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
-        trust_names = order.trust_names or rights.is_new
+        trust_names = order.trust_names or rights.has_saved_names
         self._restore_only_copies(replace(order, trust_names=trust_names), wanted)
 
         for number in resumed:
@@ -158,7 +162,9 @@ class RestoreRun:
         """Holds a new cluster back before anything is restored to it, because this may be a
         rehearsal."""
         url = self._source.url
-        if rights.replaces_another:
+        state = restoration_at(url)
+        is_announced = state and state["awaits_takeover"] and not state["backup"]  # by setup
+        if rights.replaces_another or (is_announced and not rights.same_cluster):
             restoration = Restoration(backup.cluster_id, number, backup.at)
             if not record_restoration(url, restoration):
                 self._reporter.warning(
@@ -300,13 +306,16 @@ class RestoreRun:
                 )
         names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
         rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
-        if order.only:
+        if order.only and not (self._is_whole and rights.continues):
             report.rights = report.rights or "accounts and grants are not restored with --only"
         else:
             other = rebuild.other()
             report.rights = rights.restore(rebuild.own.keys(), other)
-            if rights.is_new and not other:
+            if rights.gets_records(other):
                 self._report_withheld(order.number, rights)
+            if rights.namesakes:
+                report.namesakes |= rights.namesakes
+                report.commands.append(Order(order.number, trust_names=True).command(self._folder))
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:

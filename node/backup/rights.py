@@ -4,7 +4,8 @@ another person.
 - **The cluster that was backed up** keeps its records, which are newer. It never reassigns a name
   to another person.
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one
-  account: an admin, who is kept.
+  account: an admin, who is kept. Once the restore has begun, a rerun with the same backup adds
+  the rest, whatever was created in between (``missing_rights.py``).
 - **Any other cluster** keeps its records too. A repository is skipped if an account or group of
   that cluster would own it.
 
@@ -17,9 +18,10 @@ names.
 """
 
 import json
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from functools import cached_property
 
 from node.access.basis import with_bases
 from node.access.hooks import PREFIX
@@ -33,6 +35,7 @@ from node.backup import hooks
 from node.backup.backup_set import Backup, BackupSet
 from node.backup.identity import Identity, Relation, is_from
 from node.backup.keys import has_keys
+from node.backup.missing_rights import MissingRights
 from node.backup.notes import Notes
 from node.backup.objects import objects_of
 from node.backup.omissions import omissions
@@ -46,6 +49,7 @@ from node.client.errors import CommandError, Exit
 from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
 from node.client.records import Patch, change, is_begun, records, renames_in
 from node.client.rest import get
+from node.client.restoration import restoration_at
 from node.client.wording import some
 from node.protocol.model.ids import RepoId
 
@@ -68,6 +72,9 @@ class Rights:
         """``moved`` is the pair (saved name, new name) when a single repository is restored under a
         new name. Set ``writes_back`` before ``write_back``, which repeats the renames that a
         rollback has undone."""
+        self.namesakes: set[str] = set()
+        """The cluster's own accounts and groups from which ``restore`` has withheld the rights that
+        were saved under their names."""
         self._trust_names = trust_names
         self._source = source
         self._folder = folder
@@ -119,19 +126,13 @@ class Rights:
         trusted = living if self._same or trust_names else ()
         self.protections = Protections(source, self._wanted, self._present, trusted)
 
-        self._begun = {
-            name
-            for name, record in self._present.items()
-            if is_begun(record, self._wanted.get(name, {}))
-        }
-        """The long records of which an earlier restore attempt wrote only the first pieces."""
         written = hooks.for_new_cluster(self._wanted)
         self._own = {
             name: record
             for name, record in self._present.items()
             if record not in (self._wanted.get(name), written.get(name))
             and not self.protections.wrote(name)
-            and name not in self._begun
+            and not is_begun(record, self._wanted.get(name, {}))
         }
         """The cluster's access records, except those that an earlier restore attempt wrote."""
 
@@ -153,6 +154,28 @@ class Rights:
             and len(self._own) <= 1
             and all(record.get("admin") for record in self._own.values())
         )
+
+    @cached_property
+    def continues(self) -> bool:
+        """Whether the cluster was new when a restore of this backup began."""
+        state = None if self._same else restoration_at(self._source.url)
+        if state is None:
+            return False
+        backup = self._backup
+        return (state["cluster_id"], state["backup_at"]) == (backup.cluster_id, backup.at)
+
+    @property
+    def has_saved_names(self) -> bool:
+        """Whether this is a new cluster, on which every name means what it meant in the backup."""
+        return self.is_new or (self.continues and not self._strangers)
+
+    @cached_property
+    def _strangers(self) -> set[str]:
+        """The accounts and groups, other than admins, that were created since the restore began."""
+        if not self._present:
+            return set()
+        own = MissingRights(self._source.url, self._wanted, self._present).own_owners()
+        return {name for name in own if not self._present[name].get("admin")}
 
     @property
     def replaces_another(self) -> bool:
@@ -188,37 +211,77 @@ class Rights:
             or record is None
             or record.get("admin")
             or record["kind"] == "removed"
+            or (self.continues and owner not in self._strangers)
         )
         return "" if harmless or self._trust_names else owner
 
+    def gets_records(self, other: str) -> bool:
+        """Whether the saved records are due. ``other`` is a repository of the cluster's own."""
+        return (self.is_new and not other) or self.continues
+
     def restore(self, restored: AbstractSet[str], other: str) -> str:
-        """Restores the records, unless the cluster has accounts or a repository (``other``) of its
-        own. Returns a summary."""
+        """Restores the records that are due. Returns a summary."""
         if not self._saved:
             return "the backup has no accounts"
-        if not self.is_new or other:
+        if not self.gets_records(other):
             own = "accounts" if not self.is_new else f"repositories ({other})"
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
-        named = self._named() - self._begun
-        patch = {
-            name: record
-            for name, record in hooks.for_new_cluster(self._wanted).items()
-            if name not in named
-            and record != self._present.get(name)
-            and ("/" not in name or (name in restored and name not in self._unsure))
-        }
-        for step in steps_of(patch, {}):
+
+        present = records(self._source.url)
+        missing = MissingRights(self._source.url, self._wanted, present)
+        namesakes = missing.own_owners() & self._saved.keys()
+        admins = {name for name in namesakes if present[name].get("admin")}
+        removed = {name for name, record in present.items() if record.get("kind") == "removed"}
+
+        def due(without: AbstractSet[str]) -> Patch:
+            wanted = self._restorable(restored, without)
+            patch = {name: missing.patch(name, record) for name, record in wanted.items()}
+            return {name: each for name, each in patch.items() if each and name not in admins}
+
+        patch = due(removed)
+        if namesakes - admins and not self._trust_names:
+            cautious = due(removed | (namesakes - admins))
+            if cautious != patch:
+                self.namesakes = namesakes - admins
+            patch = cautious
+        for step in steps_of(patch, present):
             self._write(step)
+
         said = [
             f"{len(patch)} records of accounts, groups, settings and hooks restored",
             *self._keys_left_out,
         ]
-        for name in self._own.keys() & self._saved.keys():
+        for name in sorted(admins):
             said.append(
                 f"{name} exists here, so its old tokens do not work; run: "
                 f"gitquorum token create NAME --user {name}"
             )
         return "; ".join(said)
+
+    def _restorable(
+        self, restored: AbstractSet[str], without: AbstractSet[str]
+    ) -> dict[str, ShownRecord]:
+        """Returns the saved records that may be written, leaving out the owners in ``without``.
+        A hook never passes to an owner or a repository that only shares a name."""
+        strangers = without - self._removed
+
+        def is_foreign(pattern: str) -> bool:
+            if pattern.partition("/")[0] in strangers:
+                return True
+            if pattern in restored or pattern.endswith("*"):
+                return False
+            found = self._source.named(RepoId(pattern))
+            return bool(found and not self._source.creation(found).restored_from)
+
+        wanted, _ = possible_of(
+            hooks.for_new_cluster(self._wanted), restored - self._unsure, without
+        )
+        return {
+            name: record
+            for name, record in wanted.items()
+            if not any(map(is_foreign, record.get("repos", ())))
+            and (record.get("owned") or record.get("by") not in strangers)
+        }
 
     def _write(self, step: Patch, basis: str = "") -> None:
         change(
@@ -451,27 +514,6 @@ class Rights:
             if record.get("keys") == {}:
                 del record["keys"]
         return said
-
-    def _named(self) -> set[str]:
-        """Returns the names of records to leave untouched, because an admin may have changed or
-        removed them meanwhile.
-
-        All records in the cluster's history are included, except those that only ``Protections``
-        wrote (once or twice).
-        """
-        found = self._source.snapshot(ACCESS_REPOSITORY.key)
-        if not found:
-            return set()
-        register = found[0]
-        changes = self._source.changes(
-            ACCESS_REPOSITORY.key, register.deleted_at_version, register.position.version
-        )
-        requests = (request for each in changes for request in each.requests)
-        tags = (update.ref for request in requests for update in request.updates)
-        writes = Counter(name_of(tag) for tag in tags if is_right(tag))
-        return {
-            name for name, count in writes.items() if count > 2 or not self.protections.wrote(name)
-        }
 
 
 def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
