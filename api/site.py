@@ -9,6 +9,8 @@ default. So every doubt is settled for ``public_url``:
   address.
 - The node's own name, or an IP address, is used only if the request shows that it has passed no
   proxy.
+
+Until a restored cluster takes over, the node's own URL stands in for a saved ``public_url``.
 """
 
 from urllib.parse import SplitResult, urlsplit
@@ -37,7 +39,8 @@ def base_url(config: Config, scope: Scope) -> str:
     if site := scope.get(SITE):
         return str(site)
     if config.public_url:
-        return _other_address(config, scope, urlsplit(config.public_url)) or config.public_url
+        public_url = config.client_url
+        return _other_address(config, scope, urlsplit(public_url)) or public_url
     host = dict(scope["headers"]).get(b"host", b"").decode("latin-1")
     return f"{scope['scheme']}://{host}" if host else config.client_url
 

@@ -7,7 +7,7 @@ reads the environment.
 """
 
 import re
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from ipaddress import ip_network
 from pathlib import Path
@@ -20,6 +20,7 @@ from pydantic import (
     ConfigDict,
     Field,
     JsonValue,
+    PrivateAttr,
     WithJsonSchema,
     field_validator,
     model_validator,
@@ -258,6 +259,7 @@ class Config(BaseSettings):
     )
 
     needs_secrets: ClassVar[bool] = True
+    _has_taken_over: Callable[[], bool] | None = PrivateAttr(default=None)
 
     node_id: str = Field(description="Id of this node. It must be one of the members.")
     cluster: str = Field(
@@ -319,6 +321,13 @@ class Config(BaseSettings):
         description=(
             "Other host names that clients use for this node, "
             "besides those in members and public_url."
+        ),
+    )
+    original_urls: tuple[str, ...] = Field(
+        default=(),
+        description=(
+            "Values of public_url, bundle_url and otlp_url that setup --restore took from the "
+            "backup. The node does not use them until gitquorum take-over."
         ),
     )
     trusted_proxies: tuple[str, ...] = Field(
@@ -1159,7 +1168,7 @@ class Config(BaseSettings):
         """The host names by which clients may address this node, in addition to IP addresses."""
         urls = (
             *self.urls.values(),
-            self.client_url,
+            self.public_url or self.client_url,
             *(f"http://{url_host(name)}" for name in ("localhost", *self.host_names)),
         )
         names = {urlsplit(url).hostname or "" for url in urls}
@@ -1168,7 +1177,20 @@ class Config(BaseSettings):
     @property
     def client_url(self) -> str:
         """This node's HTTP URL, as advertised to clients."""
+        if self.public_url and self.withholds(self.public_url):
+            # Pages and cookies keep their path.
+            return self.urls[self.me] + urlsplit(self.public_url).path
         return self.public_url or self.urls[self.me]
+
+    def withholds(self, url: str | None) -> bool:
+        """Whether a setting's URL may still belong to the cluster that was backed up."""
+        if url not in self.original_urls:
+            return False
+        return not (self._has_taken_over and self._has_taken_over())
+
+    def follow_takeover(self, has_taken_over: Callable[[], bool]) -> None:
+        """Lets ``original_urls`` take effect on a running node, without a restart."""
+        self._has_taken_over = has_taken_over
 
     @property
     def ssh_url(self) -> str:

@@ -56,8 +56,9 @@ async def bundle_list(
         with suppress(NodeError):
             bundle = await service.bundles.for_clone(register.repository)
             if bundle:
-                if config.bundle_url and await _is_public(service, name):
-                    base_url = config.bundle_url
+                cache = config.bundle_url
+                if cache and not config.withholds(cache) and await _is_public(service, name):
+                    base_url = cache
                 file = f"{service.bundles.keeper_tag(register.repository)}-{bundle.sha256}.bundle"
                 lines.append(f"bundle.all.uri={base_url}/{name}.git/bundles/{file}")
     return pkt_lines(lines) + FLUSH_PKT

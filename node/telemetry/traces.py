@@ -58,6 +58,8 @@ class Traces:
         )
         if not notable and self._env.entropy.uniform(1.0) >= self._env.config.trace_share:
             return
+        if self._env.config.withholds(self._env.config.otlp_url):
+            return
         if len(self._waiting) >= WAITING_MAX:
             self.dropped += 1
             return

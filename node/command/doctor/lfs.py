@@ -12,9 +12,9 @@ from node.client.rest import Connection, NodeSilent, at_once, get
 from node.client.wording import counted
 from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, Home
+from node.command.public_url import public_url_of
 from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
-from node.config import StoredConfig
 
 SEARCH_S = 3.0
 """The time limit for the whole search for missing files. Nodes cache results for the next run."""
@@ -83,7 +83,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     urls: set[str | None] = {home.url} if isinstance(home, RemoteHome) else set()
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # the configuration check reports these errors
-            urls.add(StoredConfig.from_file(node.config).public_url)
+            urls.add(public_url_of(node.config, node.url))
     fix = "raise the proxy's limit: docs/run/deploy.md, Behind a proxy"
     return [
         Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix)

@@ -1,5 +1,5 @@
 """The checks that precede a new node's set-up.
-They change nothing, and do not use the invitation."""
+They change nothing on this machine, and do not use the invitation."""
 
 import errno
 import os
@@ -26,11 +26,10 @@ from node.command.local import sockets
 from node.command.machine_node import system_path
 from node.command.setup import service
 from node.command.setup.plan import Founding, Joining, Plan
+from node.command.setup.saved_services import saved_broker, saved_services
 from node.common.platform.listeners import open_listener
-from node.crypto.broker_tls import BROKER_CA, trusting_only
-from node.crypto.invitations import SKEW_S_MAX, Welcome
-from node.membership.welcome import OWN_USER
-from node.protocol.model.ids import NodeId
+from node.crypto.broker_tls import trusting_only
+from node.crypto.invitations import SKEW_S_MAX
 
 TIMEOUT_S = 5.0
 SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install systemd-timesyncd)"
@@ -47,25 +46,9 @@ def check_machine(folder: Path, plan: Plan, *, had_node: bool = False) -> list[C
         found += [_broker(url, plan, tls) for url in split(plan.broker)]
     elif isinstance(plan, Founding) and plan.shared and not had_node:
         found += saved_broker(plan.shared, plan.node_id)
+    if isinstance(plan, Founding) and plan.shared:
+        found += saved_services(plan.shared.settings, folder)
     return found
-
-
-def saved_broker(saved: Welcome, founder: NodeId) -> list[Check]:
-    """Finds a restore whose node would take the messages of a running node with the same name.
-    Any other fault is left to ``doctor``, because the broker may have been lost with the site."""
-    urls = saved.settings.get("amqp_url", "")
-    if not urls or OWN_USER in urls:
-        return []
-    certificates = saved.files.get(BROKER_CA)
-    tls = trusting_only(certificates) if certificates else None
-    for url in split(urls):
-        try:
-            check_broker(url, founder, tls)
-        except BrokerUnfit as error:
-            if error.obstacle is Obstacle.IN_USE:
-                fix = "the original cluster still runs; give this one another vhost with --broker"
-                return [Check("broker", "problem", f"{address_of(url)}: {error}", fix)]
-    return []
 
 
 def _installation(had_node: bool) -> list[Check]:

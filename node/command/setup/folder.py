@@ -7,7 +7,6 @@ arguments are fixed, and no file is replaced.
 """
 
 import os
-import re
 import secrets
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
@@ -19,6 +18,7 @@ import msgspec
 
 from broker.connection import split
 from node.client.errors import CommandError, Exit
+from node.client.urls import node_url
 from node.client.wording import some
 from node.command.deploy import join, machines, other_ca
 from node.command.local import authority, shared_keys
@@ -26,6 +26,7 @@ from node.command.local.home import ClusterNode
 from node.command.output import Output
 from node.command.setup.former import repositories_in
 from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
+from node.command.setup.saved_settings import own_prefix
 from node.common.text.files import read_text, read_toml
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
@@ -66,6 +67,8 @@ class Record:
     token."""
     others: dict[str, str] = field(default_factory=dict)
     """With ``--restore``: the URL of each other node of the lost cluster."""
+    has_new_url: bool = False
+    """With ``--restore``: whether no node of that cluster had this machine's URL."""
 
 
 def configured_earlier(folder: Path, plan: Plan | None) -> Record | None:
@@ -194,13 +197,9 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
     if plan.broker_ca:
         write_private_text(folder / BROKER_CA, plan.broker_ca)
     if plan.shared:
-        saved = {
-            name: value
-            for name, value in plan.shared.settings.items()
-            if name != "existing_cluster"
-        }
+        saved = dict(plan.shared.settings)
         if "lfs_store" in saved:
-            saved["lfs_store"] = _own_prefix(saved["lfs_store"])
+            saved["lfs_store"] = own_prefix(saved["lfs_store"], secrets.token_hex(4))
             output.progress(
                 f"lfs_store is now {saved['lfs_store']}, so that this cluster shares no large "
                 "file with the one that was backed up"
@@ -224,14 +223,6 @@ def configure(folder: Path, plan: Plan, output: Output) -> Record:
     return record
 
 
-def _own_prefix(lfs_store: str) -> str:
-    """Returns a new prefix for a restored cluster's large files. It lies below the original one,
-    so the bucket's policy allows it, and ``lfs prune`` in either cluster ignores the other's
-    files."""
-    original = re.sub(r"/restored-[0-9a-f]{8}$", "", lfs_store)
-    return f"{original}/restored-{secrets.token_hex(4)}"
-
-
 def _new_record(plan: Plan) -> Record:
     if isinstance(plan, Joining):
         return Record(plan.arguments)
@@ -239,6 +230,7 @@ def _new_record(plan: Plan) -> Record:
     return Record(
         plan.arguments,
         others={each["id"]: each["url"] for each in members if each["id"] != plan.node_id},
+        has_new_url=bool(members) and all(node_url(each["url"]) != plan.url for each in members),
     )
 
 
@@ -270,14 +262,13 @@ def own_node(folder: Path) -> ClusterNode:
         ) from error
 
 
-def check_complete(folder: Path) -> None:
+def check_complete(folder: Path, record: Record) -> None:
     """Raises ``CommandError`` if the node needs a file that the cluster could not provide."""
     settings = read_toml(folder / "node.toml")
-    needed = (
-        folder / settings[name]
-        for name in ("tls_certificate", "tls_key", "pre_receive")
-        if name in settings
-    )
+    names = ["tls_certificate", "tls_key", "pre_receive"]
+    if "--restore" in record.arguments and not record.finished:
+        names.append("lfs_credentials_file")
+    needed = (folder / settings[name] for name in names if name in settings)
     missing = [str(path) for path in needed if not os.access(path, os.R_OK)]
     if missing:
         raise CommandError(

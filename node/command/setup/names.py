@@ -64,10 +64,12 @@ def set_public_url(
         covered = _covers(config.tls_certificate, host)
     steps = [
         (
-            f"use {url} instead of {before.client_url} in links, clone URLs and sign-ins; "
-            "the node's own name keeps working"
+            f"use {url} instead of {before.public_url or before.client_url} in links, clone URLs "
+            "and sign-ins; the node's own name keeps working"
         )
     ]
+    if url in config.original_urls:
+        steps.append("hand out that URL only after gitquorum take-over, because it was restored")
     if own_ca and not covered:
         steps.append(f"issue a certificate that covers {host}")
     if any(each.client_id for each in config.issuers):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Annotated
 from urllib.parse import quote, unquote, urlsplit
 
+import msgspec
 import typer
 
 from broker.connection import split
@@ -22,6 +23,7 @@ from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
 from node.command.local.init import check_name
 from node.command.options import From, StoreOptions
+from node.command.setup.saved_settings import Service, for_restore
 from node.common.text.files import read_first_line
 from node.config import Member
 from node.crypto.broker_tls import broker_ca
@@ -119,6 +121,16 @@ class SetupOptions:
             help=f"With --restore: use the last backup that began by this time, {HELP}.",
         ),
     ] = None
+    without: Annotated[
+        list[Service] | None,
+        typer.Option(
+            metavar="SERVICE",
+            help=(
+                "With --restore: leave out the saved settings for a service that is gone: "
+                f"{', '.join(Service)}. Repeatable."
+            ),
+        ),
+    ] = None
     store: Annotated[StoreOptions, From(StoreOptions)] = field(default_factory=StoreOptions)
 
 
@@ -137,6 +149,7 @@ class Founding:
     number: int | None = None
     shared: Welcome | None = field(default=None, repr=False)
     """With ``backup``: the settings and keys of the lost cluster, if they were saved."""
+    without: tuple[Service, ...] = ()
 
     @property
     def arguments(self) -> dict[str, str]:
@@ -153,6 +166,8 @@ class Founding:
         if self.backup:
             arguments["--restore"] = str(self.backup)
             arguments["--number"] = str(self.number or "")
+        if self.without:
+            arguments["--without"] = ",".join(self.without)
         return arguments
 
 
@@ -206,6 +221,11 @@ def plan_of(
         raise CommandError(f"{given.store.arguments[0]} needs --restore", Exit.USAGE)
     if given.at is not None and not given.restore:
         raise CommandError("--at needs --restore", Exit.USAGE)
+    if given.without and not given.restore:
+        raise CommandError("--without needs --restore", Exit.USAGE)
+    without = tuple(sorted(set(given.without or ())))
+    if shared:
+        shared = msgspec.structs.replace(shared, settings=for_restore(shared.settings, without))
     url = node_url(given.url)
     parts = urlsplit(url)
     if parts.scheme != "https" or parts.path or "@" in given.url:
@@ -240,6 +260,7 @@ def plan_of(
         backup=backup,
         number=given.number,
         shared=shared,
+        without=without,
     )
 
 

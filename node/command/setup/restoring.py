@@ -18,6 +18,12 @@ from node.command.output import Output
 from node.command.setup.folder import Record
 from node.command.setup.plan import Founding, Plan
 
+NOT_INVITED = (
+    "the original cluster's other machines are not invited, because this one has a new URL and "
+    "they may still be in use. Add machines with gitquorum node add, or run gitquorum setup again "
+    "after the takeover"
+)
+
 
 class StepOutput(Output):
     """The output of a command that runs as a step of ``setup``. Its result is only progress."""

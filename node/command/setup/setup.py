@@ -18,7 +18,7 @@ from node.backup import Damaged, Destination, number_at, reading, saved_keys
 from node.catalog.restoration import Restoration
 from node.checks.check import Check
 from node.client.errors import CommandError, Exit
-from node.client.restoration import record_restoration
+from node.client.restoration import awaits_takeover, record_restoration
 from node.client.times import given_time
 from node.command.backup.machine import shared_by
 from node.command.deploy.machines import UNIT_FILE, UNITS
@@ -277,7 +277,7 @@ def _run(
     """Starts the node, waits for it, and prints the result."""
     with as_owner_of(home.folder):
         node = folder.own_node(home.folder)
-        folder.check_complete(home.folder)
+        folder.check_complete(home.folder, record)
         use_folder(context, home, named=True)
     service.install_unit(home.folder, node.url)
     service.start()
@@ -298,7 +298,11 @@ def _run(
             "gitquorum logout"
         )
     with as_owner_of(home.folder):
-        invited = restoring.invite_others(node, record) if restores else []
+        invited = []
+        if record.others and record.has_new_url and awaits_takeover(node.url):
+            notes.append(restoring.NOT_INVITED)
+        elif restores:
+            invited = restoring.invite_others(node, record)
         summarize(node, record, notes, output, invited)
         folder.mark_finished(home.folder, record)
     if failure:
