@@ -202,7 +202,7 @@ class HttpForwarding:
             "headers": headers,
             "state": {"txn": txn},
             "forwarded": request,
-            SITE: context.site or self._config.public_url,
+            SITE: context.site or (self._config.public_url and self._config.client_url),
         }
         return original, body.receive, send_answer
 

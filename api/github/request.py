@@ -304,7 +304,12 @@ class ApiRequest(PageRequest):
             body=self.body,
         )
         login = "" if self.reads else self.login
-        more["own_urls"] = self.site_url, self.config.client_url, self.config.ssh_url
+        more["own_urls"] = (
+            self.site_url,
+            self.config.client_url,
+            self.config.ssh_url,
+            *self.config.original_urls,
+        )
         job_of = partial(call, base=base.word, base_oid=base.oid, login=login, **more)
         result = await run_job(self, job_of, rev, path)
         if result.problem:

@@ -147,6 +147,7 @@ def _own_urls(req: PageRequest) -> tuple[str, ...]:
         config.client_url,
         config.ssh_url,
         *config.urls.values(),
+        *config.original_urls,
     )
 
 

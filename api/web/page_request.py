@@ -148,7 +148,7 @@ class PageRequest:
     def issuer_site_url(self) -> str:
         """Where a sign-in through an issuer begins and ends, because the issuer knows only one
         redirect URL."""
-        return self.config.public_url or self.site_url
+        return self.config.client_url if self.config.public_url else self.site_url
 
     @property
     def login_words(self) -> list[str]:

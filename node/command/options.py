@@ -175,9 +175,9 @@ def _url_for_clients(context: typer.Context, url: Annotated[str, From(url_of)]) 
     with suppress(OSError, ValueError):
         if home.config.is_file() and home.has_node(url):
             # Imported late, because it would slow down the start of every command.
-            from node.config import StoredConfig
+            from node.command.public_url import public_url_of
 
-            return StoredConfig.from_file(home.config).public_url or url
+            return public_url_of(home.config, url) or url
     return url
 
 
