@@ -5,30 +5,42 @@ Three hosts with systemd follow the manual's text. A fourth runs a real SeaweedF
 node that makes a scheduled backup is killed in the middle of it, and another must finish. The
 restored cluster must have the same refs, large files, releases, tokens and SSH host keys, and must
 leave the bucket alone until it has taken over.
+
+Before the loss, a further host rehearses the restore (``site_rehearsal.py``). A build farm runs
+until the loss, unless ``GITQUORUM_TEST_FARM`` is 0.
 """
 
 import argparse
 import json
+import os
 import shlex
 import shutil
 import sys
 import tempfile
 import time
 from contextlib import ExitStack
+from itertools import count
 from pathlib import Path
 
 from tests.containers.deploy_page import LAPTOP, Reader, as_user, blocks
 from tests.containers.engine import docker, find
 from tests.containers.hosts import after_make_install, booted, checkout, host_image
 from tests.containers.laptop_farm import optional_laptop_farm
+from tests.longruns.site_rehearsal import TRIAL, rehearse
 from tests.support.cluster.deployed_hosts import REPOSITORY, SERVERS, prepare_laptop
+from tests.support.farm.jobs import JOBS_PER_S
+from tests.support.farm.switch import SWITCH, jobs_per_s
 from tests.support.waiting import wait
 
 PATIENCE_S = 600
 FILES = 12
 FILE_MB = 16
+SMALL_BYTES = 1000
 KILLED_AFTER_MB = 24
 SECRET_FILE = "/root/backup.secret"
+PUBLIC_URL = "https://git2.example.org"
+"""Every host resolves this name, and the laptop has signed in to it."""
+FARM_REPOSITORIES = [f"farm/app-{number}" for number in (1, 2, 3, 4)]
 BUCKET = "s3://company/git"
 ACCESS = (
     f"--secret-file {SECRET_FILE} --s3-endpoint https://s3.example.org "
@@ -73,13 +85,13 @@ class Site(Reader):
         docker("cp", "--follow-link", weed, f"{self.hosts['s3'].container}:/usr/local/bin/weed")
         self.hosts["s3"].run(_SERVE_BUCKET, stdin=json.dumps({"identities": [IDENTITY]}).encode())
 
-    def give_access_to_bucket(self):
+    def give_access_to_bucket(self, names=tuple(SERVERS)):
         """Every machine trusts the bucket's certificate, but only the first gets credentials."""
         certificate = self.hosts["s3"].run("cat /srv/s3/s3.crt").out.encode()
         trust = "cat > /usr/local/share/ca-certificates/s3.crt; update-ca-certificates"
-        for name in SERVERS:
+        for name in names:
             self.hosts[name].run(trust, stdin=certificate)
-        self.hosts["git1"].run("cat > s3-credentials", stdin=CREDENTIALS.encode())
+        self.hosts[names[0]].run("cat > s3-credentials", stdin=CREDENTIALS.encode())
 
     def found(self):
         self.hosts["git1"].run("mount --make-rshared /")  # outside a container, systemd does this
@@ -87,10 +99,19 @@ class Site(Reader):
         self.printed.append(self.hosts["git1"].run(f"{first.script.strip()} --ssh").out)
         for block in others:
             self.follow(block)
-        self._first_token = self.token
+        self.first_token = self.token
+
+    def set_public_url(self):
+        for name in SERVERS:
+            self.hosts[name].run(f"gitquorum set-public-url {PUBLIC_URL} --yes")
+            self.await_healthy()
+
+    def clone_url(self, host):
+        shown = json.loads(self.api(f"{self.hosts[host].url}/api/v3/repos/{REPOSITORY}"))
+        return shown["clone_url"].removesuffix(f"/{REPOSITORY}.git")
 
     def api(self, url, body="", kind="application/json"):
-        command = shlex.join(("python3", "-c", _REQUEST, url, self._first_token, kind))
+        command = shlex.join(("python3", "-c", _REQUEST, url, self.first_token, kind))
         return self.hosts["git2"].run(command, stdin=body.encode()).out
 
     def schedule(self, host, destination=BUCKET):
@@ -118,8 +139,8 @@ class Site(Reader):
     def add_content(self):
         script = f"""
             git lfs install; git lfs track '*.bin'
-            for n in $(seq {FILES}); do head -c {FILE_MB}M /dev/urandom > $n.bin; done
-            git add .; git commit --message 'Add large files'; git tag --message One v1
+            head -c {SMALL_BYTES} /dev/urandom > small.bin
+            git add .; git commit --message 'Add a large file'; git tag --message One v1
             git push {self.hosts["git2"].url}/{REPOSITORY}.git main main:topic v1
         """
         as_user(self.hosts[LAPTOP], script)
@@ -127,6 +148,31 @@ class Site(Reader):
         upload_url = json.loads(self.api(self._releases, release))["upload_url"].partition("{")[0]
         self.api(f"{upload_url}?name=notes.txt", "An asset", "application/octet-stream")
         self.hosts["git1"].run("gitquorum token create ci --user ada --may read")
+
+    def add_large_files(self):
+        script = f"""
+            for n in $(seq {FILES}); do head -c {FILE_MB}M /dev/urandom > $n.bin; done
+            git add .; git commit --message 'Add large files'
+            git push {self.hosts["git2"].url}/{REPOSITORY}.git main
+        """
+        as_user(self.hosts[LAPTOP], script)
+
+    def builds(self):
+        """Returns the IDs of the statuses on each commit of the farm's default branches."""
+        found = {}
+        for name in FARM_REPOSITORIES if jobs_per_s() else ():
+            commits = f"{self.hosts['git2'].url}/api/v3/repos/{name}/commits"
+            for commit in self._listed(commits):
+                statuses = self._listed(f"{commits}/{commit['sha']}/statuses")
+                found[name, commit["sha"]] = {each["id"] for each in statuses}
+        return found
+
+    def _listed(self, url):
+        for page in count(1):
+            items = json.loads(self.api(f"{url}?per_page=100&page={page}"))
+            yield from items
+            if len(items) < 100:
+                return
 
     def content(self):
         """Returns what clients see. They use the token that they had from the start."""
@@ -165,6 +211,26 @@ def schedule_to_a_folder(site):
     return f"a folder, {restart}: {detail}"
 
 
+def rehearse_beside_production(site, secret):
+    site.hosts["git3"].run("gitquorum schedule-backup --now")
+    site.await_state("git3", "ok")
+    before = site.content()
+    site.give_access_to_bucket([TRIAL])
+    site.hosts[TRIAL].run(f"umask 077; cat > {SECRET_FILE}", stdin=secret.encode())
+    summary = rehearse(site.hosts, f"{BUCKET} {ACCESS}", site.first_token)
+    assert site.content() == before
+    return summary
+
+
+def check_builds(site, saved):
+    restored = site.builds()
+    assert saved.keys() - restored.keys() == set()
+    assert [commit for commit in saved if not saved[commit] <= restored[commit]] == []
+    statuses = sum(map(len, saved.values()))
+    assert statuses, "the farm had reported statuses"
+    return f"the build farm has its {len(saved)} commits and {statuses} statuses again"
+
+
 def kill_during_a_backup(site):
     bucket = site.hosts["s3"]
     wanted = int(bucket.run(_RECEIVED).out) + KILLED_AFTER_MB * 1024**2
@@ -198,6 +264,8 @@ def check(site, weed):
     site.give_access_to_bucket()
     site.found()
     site.await_healthy()
+    site.set_public_url()
+    assert site.clone_url("git3") == PUBLIC_URL
     with optional_laptop_farm(site.hosts):
         yield schedule_to_a_folder(site)
 
@@ -205,8 +273,12 @@ def check(site, weed):
         secret = site.hosts["git1"].run(f"cat {SECRET_FILE}; rm {SECRET_FILE} s3-credentials").out
         yield f"the bucket: {site.await_state('git2', 'ok', 'verification')}"
         site.add_content()
+        yield rehearse_beside_production(site, secret)
+
+        builds = site.builds()
+        site.add_large_files()
         before = site.content()
-        assert before["large files"].split()[-1] == str(FILES * FILE_MB * 1024**2)
+        assert before["large files"].split()[-1] == str(FILES * FILE_MB * 1024**2 + SMALL_BYTES)
         assert before["SSH host keys"]
         yield kill_during_a_backup(site)
 
@@ -221,6 +293,9 @@ def check(site, weed):
     after = site.content()
     same = [what for what in before if after[what] == before[what]]
     yield f"restored on empty machines, with the same {', '.join(same)}"
+    if jobs_per_s():
+        yield check_builds(site, builds)
+    assert site.clone_url("git3") == site.hosts["git3"].url
 
     numbers = site.numbers()
     yield f"before the takeover: {site.await_state('git3', 'held')}"
@@ -235,6 +310,9 @@ def check(site, weed):
     yield site.await_state("git2", "ok", "verification")
     site.await_healthy()
     assert after == before, (before, after)
+    assert [site.clone_url(name) for name in SERVERS] == [PUBLIC_URL] * len(SERVERS)
+    as_user(site.hosts[LAPTOP], f"git push {PUBLIC_URL}/{REPOSITORY}.git main:afterwards")
+    yield "all nodes hand out the public URL again, and it takes a push"
 
 
 def main():
@@ -244,6 +322,7 @@ def main():
     parser.add_argument("--weed", default="weed", metavar="PATH")
     weed = shutil.which(parser.parse_args().weed)
     assert weed, "SeaweedFS is missing"
+    os.environ.setdefault(SWITCH, str(JOBS_PER_S))
     engine = find()
     assert not isinstance(engine, str), engine
     began_at = time.monotonic()
@@ -251,7 +330,7 @@ def main():
         folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         base = stack.enter_context(host_image(engine, folder))
         image = stack.enter_context(after_make_install(engine, base, checkout()))
-        names = [*SERVERS, LAPTOP, "s3"]
+        names = [*SERVERS, LAPTOP, "s3", TRIAL]
         # As on a real machine, systemd can then add a mount to a running service.
         hosts = stack.enter_context(booted(engine.token, image, names, "--cap-add", "SYS_PTRACE"))
         prepare_laptop(hosts[LAPTOP])
@@ -259,7 +338,7 @@ def main():
             for line in check(Site(hosts), weed):
                 print(f"{time.monotonic() - began_at:4.0f} s: {line}", flush=True)  # noqa: T201
         except BaseException:
-            sys.stderr.writelines(hosts[name].logs() for name in (*SERVERS, "s3"))
+            sys.stderr.writelines(hosts[name].logs() for name in (*SERVERS, "s3", TRIAL))
             raise
     sys.stdout.write("passed\n")
 

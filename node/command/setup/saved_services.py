@@ -13,7 +13,7 @@ from broker.check import BrokerUnfit, Obstacle, check_broker
 from broker.connection import address_of, split
 from node.checks.check import Check
 from node.command.setup.saved_settings import SETTINGS_OF, Service, own_prefix
-from node.common.proxies import proxy_options
+from node.common.proxies import BadProxy, proxy_options
 from node.config import Config
 from node.crypto.broker_tls import BROKER_CA, trusting_only
 from node.crypto.invitations import Welcome
@@ -113,14 +113,14 @@ def _file(service: Service, path: Path, folder: Path) -> Check:
 
 def _server(service: Service, url: str) -> Iterator[Check]:
     """Only opens a connection. That would show nothing behind a proxy."""
-    if proxy_options(url).get("proxy"):
-        return
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     try:
+        if proxy_options(url):
+            return
         socket.create_connection((parts.hostname, port), CONNECT_S).close()
-    except OSError as error:
-        detail = f"{parts.hostname} does not answer: {error.strerror or error}"
+    except (OSError, BadProxy) as error:
+        detail = f"{parts.hostname} does not answer: {error}"
         yield Check(service, "note", detail, _fix(service, "bring it back later"))
     else:
         yield Check(service, "ok", f"{parts.hostname} accepts connections")

@@ -1,0 +1,140 @@
+"""A restore succeeds under stricter settings, and can be continued on a cluster that is in use."""
+
+import random
+from contextlib import contextmanager
+from functools import partial
+from hashlib import sha256
+from unittest.mock import patch
+
+import pytest
+
+from node.backup.rebuild import Rebuild
+from node.backup.rights import Rights
+from node.client.errors import CommandError, Exit
+from node.client.records import records
+from node.client.uploads import upload_all
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process import runtime
+from tests.support.in_process.operated import operated
+
+pytestmark = pytest.mark.slow
+
+APP = "acme/app"
+WEB = "acme/web"
+TARGET = "https://ci.example.org"
+"""The in-process node delivers events in memory."""
+RIGHTS = {"grants": {"bob": "write"}, "protect": {"refs/heads/stable": {"push": ["bob", "admin"]}}}
+
+
+@pytest.fixture(scope="module")
+def saved(tmp_path_factory):
+    """Returns the folder of a backup, and the saved records."""
+    folder = tmp_path_factory.mktemp("original")
+    with operated(folder / "node", hook_targets=(TARGET,)) as node:
+        node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group"}})
+        node.do("POST", "/tokens", {"for": "bob", "name": "old", "may": "write"})
+        work = node.server.work(commits=1)
+        for name, content in (
+            (WEB, bytes(2 * 1024**2)),
+            (APP, random.Random(1).randbytes(150_000)),
+        ):
+            node.do("POST", "/repos", {"repo_id": name})
+            (work / "data").write_bytes(content)
+            node.server.commit(work, "more")
+            node.git("push", node.remote(name), "main", cwd=work)
+        upload(node, folder, b"saved")
+        node.do("PATCH", "/access", {APP: RIGHTS, WEB: RIGHTS, "acme": {"quota_bytes": 1}})
+        node.do("POST", "/hooks", {"name": "ci", "url": f"{TARGET}/ci", "repos": [APP, WEB]})
+        backup(node.url, folder / "backup", None, Recorder())
+        return folder / "backup", records(node.url)
+
+
+def upload(node, folder, content, **options):
+    (folder / "large").write_bytes(content)
+    files = {sha256(content).hexdigest(): folder / "large"}
+    upload_all(node.url, APP, files, Recorder(), **options)
+
+
+@contextmanager
+def outage_in(owner, method, applies=lambda *_: True):
+    original = getattr(owner, method)
+
+    def fail(self, *arguments):
+        if applies(*arguments):
+            raise CommandError("it does not answer", Exit.UNAVAILABLE)
+        return original(self, *arguments)
+
+    with patch.object(owner, method, fail), pytest.raises(CommandError) as raised:
+        yield
+    assert raised.value.code is Exit.UNAVAILABLE
+
+
+def test_stricter_settings_spare_a_restore_and_nothing_else(saved, tmp_path, monkeypatch):
+    folder, expected = saved
+    policy = tmp_path / "policy"
+    policy.write_text("#!/bin/sh\necho no ticket; exit 1\n")
+    policy.chmod(0o755)
+    limits = {"pack_bytes_max": 100_000, "inflated_bytes_max": 1024**2}
+    monkeypatch.setattr(runtime, "GitLimits", partial(runtime.GitLimits, **limits))
+    settings = {"pre_receive": policy, "lfs_file_bytes_max": 1, "push_commands_bytes_max": 4096}
+    with operated(tmp_path / "node", **limits, **settings) as node:
+        assert restore(node.url, folder, Recorder())["restored"] == [APP, WEB]
+        assert records(node.url) == expected
+
+        node.do("POST", "/repos", {"repo_id": "acme/new"})
+        work = node.server.work(commits=1)
+        for name in (APP, "acme/new"):
+            words = "push", "-o", "restored-refs", node.remote(name), "main:unchecked"
+            assert "no ticket" in node.git(*words, cwd=work, ok=False).err
+        with pytest.raises(CommandError, match="lfs_file_bytes_max"):
+            upload(node, tmp_path, b"new")
+
+        token = node.do("POST", "/tokens", {"for": "bob", "name": "new", "may": "all"})["token"]
+        (work / "data").write_bytes(random.Random(2).randbytes(150_000))
+        node.server.commit(work, "more")
+        claim = "-c", "http.extraHeader=X-Gitquorum-Restore: 1"
+        pushed = node.git(*claim, "push", node.remote(APP, token), "main:big", cwd=work, ok=False)
+        assert "exceeds maximum allowed size" in pushed.err
+        node.secret = lambda url: token
+        with pytest.raises(CommandError, match="admin"):
+            upload(node, tmp_path, b"new", restores=True)
+
+
+@pytest.mark.parametrize("step", ["_one", "_upload"])
+def test_a_rerun_adds_the_missing_rights_and_keeps_what_has_changed_since(saved, tmp_path, step):
+    folder, expected = saved
+    with operated(tmp_path / "node") as node:
+        with outage_in(Rebuild, step, lambda name, _: name == APP):
+            restore(node.url, folder, Recorder())
+        assert records(node.url)[WEB] == expected[WEB]
+
+        holder = APP if step == "_upload" else WEB
+        for name in ("bob", holder):
+            node.do("POST", "/tokens", {"for": name, "name": "new", "may": "read"})
+        node.do("POST", "/repos", {"repo_id": "bob/new"})
+        revoked = {"grants": None, "protect": {"refs/heads/stable": {"push": ["admin"]}}}
+        node.do("PATCH", "/access", {WEB: revoked, "bob": {"tokens": {"old": None}}})
+        before = records(node.url)
+
+        assert restore(node.url, folder, Recorder())["restored"] == [APP]
+        tokens = {"tokens": before[APP]["tokens"]} if holder == APP else {}
+        assert records(node.url) == before | {APP: expected[APP] | tokens}
+
+
+def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved, tmp_path):
+    folder, expected = saved
+    with operated(tmp_path / "node") as node:
+        with outage_in(Rights, "_write"):
+            restore(node.url, folder, Recorder())
+        node.do("PATCH", "/access", {"bob": {"kind": "user"}})
+
+        with pytest.raises(CommandError, match="the rights of bob are not restored"):
+            restore(node.url, folder, Recorder())
+        assert records(node.url)["acme"] == expected["acme"]
+        assert "bob" not in str(records(node.url)[APP])
+
+        restore(node.url, folder, Recorder(), trust_names=True)
+        assert records(node.url) == expected
+        restore(node.url, folder, Recorder())
