@@ -4,12 +4,16 @@
 from node.backup import schedule, succession
 from node.backup.damage import DamageNotes
 from node.backup.losses import Losses
+from node.backup.rebuild import Rebuild
+from node.backup.rights import Rights
 from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch
 from node.service.admin.mirror_rollbacks import MirrorRollbacks
 from node.service.backups import schedules
+from node.service.lfs.files import LargeFileService
 from node.service.repositories import sweeps
+from node.service.write import client_pushes
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
 
@@ -63,6 +67,30 @@ _FIXES = (
         "take_over_repeatedly",
         "A restored schedule falls back on its saved key.",
         replaced(schedules, "FALLBACKS_MAX", 0),
+    ),
+    _of_backups(
+        "restore-policy",
+        "restore_under_a_stricter_policy",
+        "pre_receive does not apply to a restore.",
+        replaced(client_pushes, "continues_restore", lambda *_: False),
+    ),
+    _of_backups(
+        "restore-file-limit",
+        "restore_under_a_stricter_policy",
+        "The limits on large files do not apply to a restore.",
+        rewritten(LargeFileService, "upload", ("if restores else", "if False else")),
+    ),
+    _of_backups(
+        "restore-continued",
+        "continue_a_restore_after_a_new_token",
+        "A rerun restores the missing rights although the cluster has changed.",
+        replaced(Rights, "continues", property(lambda _: False)),
+    ),
+    _of_backups(
+        "restore-others",
+        "continue_a_restore_after_a_new_token",
+        "One failing repository does not stop a restore.",
+        rewritten(Rebuild, "_require_both_ends", ("if has_quorum(self._source.url)", "if False")),
     ),
     _fix(
         "orphans-kept",
