@@ -164,7 +164,8 @@ class RestoreRun:
         url = self._source.url
         state = restoration_at(url)
         is_announced = state and state["awaits_takeover"] and not state["backup"]  # by setup
-        if rights.replaces_another or (is_announced and not rights.same_cluster):
+        is_recorded = state and (state["backup"], state["backup_at"]) == (number, backup.at)
+        if not (is_recorded or rights.same_cluster) and (is_announced or rights.replaces_another):
             restoration = Restoration(backup.cluster_id, number, backup.at)
             if not record_restoration(url, restoration):
                 self._reporter.warning(

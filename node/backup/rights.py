@@ -179,14 +179,18 @@ class Rights:
 
     @property
     def replaces_another(self) -> bool:
-        """Whether this is a new cluster without repositories, which a whole restore turns into a
-        copy of the cluster that was backed up."""
+        """Whether this is a new cluster without repositories of its own, which a whole restore
+        turns into a copy of the cluster that was backed up."""
         if not self.is_new or is_from(self._folder, self._backup, self._source):
             return False
-        return not any(
+        saved = {each.position.digest for each in self._backup.repositories.values()}
+        snapshots = (
             self._source.snapshot(key)
             for key, name in self._source.names().items()
             if not name.startswith(f"{SYSTEM}/")
+        )
+        return all(
+            self._source.creation(found[0]).restored_from in saved for found in snapshots if found
         )
 
     @property

@@ -272,10 +272,8 @@ def test_a_cluster_that_has_lost_all_disks_is_restored_from_a_backup(
 
         site.do("DELETE", "/repos/bob/own")
         site.do("PATCH", "/access", {"mallory": {"kind": "user"}})
-        with pytest.raises(CommandError, match="1 repository is not restored"):
-            restore(site.url, path, output)
-        assert "existing bob would gain access" in output.said[-1]
-        assert restore(site.url, path, output, trust_names=True)["restored"] == ["bob/own"]
+        # This bob is the restored one, so his name needs no --trust-names.
+        assert restore(site.url, path, output)["restored"] == ["bob/own"]
 
 
 def test_later_backups_copy_only_the_missing_packs(

@@ -138,3 +138,12 @@ def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved
         restore(node.url, folder, Recorder(), trust_names=True)
         assert records(node.url) == expected
         restore(node.url, folder, Recorder())
+
+
+def test_a_cluster_that_was_not_new_gives_its_owners_no_saved_repository(saved, tmp_path):
+    output = Recorder()
+    with operated(tmp_path / "node") as node:
+        node.do("PATCH", "/access", {"acme": {"kind": "group"}})
+        with pytest.raises(CommandError, match="2 repositories are not restored"):
+            restore(node.url, saved[0], output)
+    assert "existing acme would gain access" in output.said[-1]
