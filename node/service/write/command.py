@@ -82,7 +82,7 @@ class PushRequest:
     """An ID chosen by a forwarding node, which reports it to the client if this node stops
     answering."""
     source_bytes: int = 0
-    """See ``ObjectStore.receive``."""
+    """See ``ObjectStore.receive``. It also lifts the limits for a restore (``restores.py``)."""
 
 
 def select(
