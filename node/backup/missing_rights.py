@@ -60,14 +60,15 @@ class MissingRights:
             if record.get("kind") in ("user", "group") and name not in self._restored
         }
 
-    def patch(self, name: str, wanted: Mapping[str, Any]) -> Patch:
-        """Returns the merge patch with the parts of ``wanted`` that the record has never had."""
+    def patch(self, name: str, wanted: Mapping[str, Any]) -> Patch | None:
+        """Returns the merge patch with the parts of ``wanted`` that the record has never had, or
+        ``None`` if there are none. An empty patch creates an empty record."""
         present: Mapping[str, Any] = self._present.get(name, {})
         if name not in self._had and not present:
             return dict(wanted)
         kind = wanted.get("kind")
         if name in self._unreadable or kind in ("hook", "removed") or kind != present.get("kind"):
-            return {}
+            return None
 
         had = {*self._had.get(name, ()), *self._items(present)}
         patch: Patch = {}
@@ -80,7 +81,7 @@ class MissingRights:
                     patch[field] = entries
             elif (field,) not in had:
                 patch[field] = value
-        return patch
+        return patch or None
 
     def _note(self, name: str, record: Any) -> None:
         saved = self._saved[name]

@@ -240,7 +240,11 @@ class Rights:
         def due(without: AbstractSet[str]) -> Patch:
             wanted = self._restorable(restored, without)
             patch = {name: missing.patch(name, record) for name, record in wanted.items()}
-            return {name: each for name, each in patch.items() if each and name not in admins}
+            return {
+                name: each
+                for name, each in patch.items()
+                if each is not None and name not in admins
+            }
 
         patch = due(removed)
         if namesakes - admins and not self._trust_names:
