@@ -44,6 +44,7 @@ from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
 from node.backup.keys import save_keys
 from node.backup.losses import Losses
+from node.backup.notes import Notes
 from node.backup.objects import PointerSearch, lists_in, reached_files
 from node.backup.opening import writing
 from node.backup.outcome import BackupOutcome, LackingFile, WhyLacking
@@ -163,10 +164,12 @@ def _add(
         run = BackupRun(source, folder, latest.repositories if latest else {}, reporter, copied)
         try:
             made = run.save_cluster()
+            only_copies = Losses(source, folder, made, run.never_uploaded, succession).find()
+            Notes(folder).supersede(copy.number for copy in only_copies if copy.superseded)
             made = replace(
                 made,
                 cluster_id=source.cluster_id,
-                only_copies=Losses(source, folder, made, run.never_uploaded, succession).find(),
+                only_copies=only_copies,
                 lineage=succession.lineage,
                 with_keys=bool(keys or keys_file),
                 keys_file=keys_file,

@@ -156,8 +156,7 @@ class OnlyCopy:
 
     @staticmethod
     def of_superseded(number: int) -> "OnlyCopy":
-        """With this reason, the pruners of earlier releases keep the backup too, and no restore
-        takes anything from it unasked."""
+        """With this reason, no restore of any release takes anything from the backup unasked."""
         key = ACCESS_REPOSITORY.key
         return OnlyCopy(number, key, key, ORIGIN, "unverified", superseded=True)
 

@@ -4,14 +4,19 @@
                                     removed when the restore ends
     partial/000007.accounts         the position of ``gitquorum/access`` after the accounts of
                                     backup 7 were written back
+    partial/000008-superseded.restore
+                                    a takeover has left backup 8 behind
 
 A restore must also work from a read-only or full disk, so a note that cannot be written is skipped.
 So is one that could not be deleted again. The cluster's own history then still shows which
 repositories are half restored (``remainder.py``).
+
+The last kind is written by a backup, and repeats what its manifest lists. A backup of release 0.7.0
+drops that list. But that release takes the note for an interrupted restore, and keeps backup 8.
 """
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import PurePosixPath
@@ -23,6 +28,7 @@ from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Position
 
 NOTE_BYTES_MAX = 64 * 1024
+_SUPERSEDED = "-superseded.restore"
 
 
 class Notes:
@@ -54,10 +60,25 @@ class Notes:
         """Maps the numbers of backups to the commands that began to restore them and have not
         ended."""
         ending = ".restore" if request is None else f"-{self._digest(request)}.restore"
-        notes = sorted(self._named(ending))
+        notes = sorted(note for note in self._named(ending) if not note.endswith(_SUPERSEDED))
         return {
             number: os.fsdecode(self._read(note)) for note in notes if (number := _number(note))
         }
+
+    def supersede(self, numbers: Iterable[int]) -> None:
+        """Only creates records, so it works with a key that cannot overwrite."""
+        wanted = set(numbers)
+        if not wanted:
+            return
+        for number in wanted - self.superseded():
+            self._records.create(f"partial/{number:06}{_SUPERSEDED}", b"")
+        self._folder.store.sync("partial")
+
+    def superseded(self) -> set[int]:
+        """A note stays even if its backup is restored later. So it counts only while the newest
+        backup has no lineage."""
+        noted = set(map(_number, self._named(_SUPERSEDED)))
+        return noted.intersection(self._folder.numbers())
 
     def wrote_accounts(self, number: int, position: Position) -> None:
         self._write(f"partial/{number:06}.accounts", msgspec.json.encode(position))

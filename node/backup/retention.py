@@ -153,6 +153,8 @@ def protected(folder: BackupSet, numbers: Sequence[int], kept: Collection[int]) 
     found = list(_only_copies(folder))
     found += (Protected(number, "", "interrupted") for number in Notes(folder).interrupted())
     found += (Protected(number, "", "newer format") for number in old if _is_newer(folder, number))
+    if not newest.lineage:
+        found += (Protected(number, "", "superseded") for number in Notes(folder).superseded())
     found += _last_complete(folder, newest, numbers[:-1])
     return sorted(
         {each for each in found if each.number in old},

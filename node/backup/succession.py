@@ -24,6 +24,7 @@ from node.backup.backup_set import (
     backup_file,
 )
 from node.backup.identity import is_from
+from node.backup.notes import Notes
 from node.backup.source import Source
 from node.catalog.restoration import held_back
 from node.client.errors import CommandError, Exit
@@ -76,19 +77,27 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
 
     restored = _restored_among(backups, state)
     lineage = Lineage(tuple(clusters)[-PREDECESSORS_MAX:], restored, state["taken_over_at"])
-    return Succession(None, lineage, _newer(backups, state), list(folder.only_copies(latest)))
+    superseded = _newer(backups, state) + _unlisted(folder, latest, restored)
+    return Succession(None, lineage, superseded, list(folder.only_copies(latest)))
 
 
 def _continuation(folder: BackupSet, source: Source, latest: Backup) -> Succession:
-    """Release 0.7.0 records no lineage, and lists what a takeover has left behind as lost."""
+    """Release 0.7.0 records no lineage, and lists superseded backups as lost or not at all."""
     only_copies = list(folder.only_copies(latest))
-    state = restoration_at(source.url) if only_copies and not latest.lineage else None
+    needs_lineage = not latest.lineage and (only_copies or Notes(folder).superseded())
+    state = restoration_at(source.url) if needs_lineage else None
     if not (state and state["taken_over_at"]):
         return Succession(latest, latest.lineage, (), only_copies)
     backups = [each for each in folder.summaries() if each.cluster_id == state["cluster_id"]]
     restored = _restored_among(backups, state)
     lineage = Lineage((state["cluster_id"],), restored, state["taken_over_at"])
-    return Succession(latest, lineage, _newer(backups, state), only_copies)
+    superseded = _newer(backups, state) + _unlisted(folder, latest, restored)
+    return Succession(latest, lineage, superseded, only_copies)
+
+
+def _unlisted(folder: BackupSet, latest: Backup, restored: int) -> list[int]:
+    """Returns the superseded backups that release 0.7.0 has dropped from the list."""
+    return [] if latest.lineage else sorted(Notes(folder).superseded() - {restored})
 
 
 def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:

@@ -2,6 +2,7 @@
 
 import json
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 from types import SimpleNamespace
@@ -9,15 +10,18 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup import Destination, saved_keys, verify_backups
+from node.backup import Destination, Keep, saved_keys, verify_backups, writing
+from node.backup.prune import remove_old
 from node.backup.rebuild import Rebuild
 from node.client.errors import Exit
+from node.client.rest import acting_with
 from node.client.restoration import record_takeover
 from node.client.uploads import upload_all
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.backup.verify import verify
 from node.crypto.invitations import Welcome
+from node.protocol.levels import HIGHEST
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
@@ -50,12 +54,12 @@ def node(tmp_path):
 
 
 @contextmanager
-def new_cluster(folder):
+def new_cluster(folder, name="new"):
     """A cluster's ID follows from the name of its first journal."""
-    journal = partial(MemoryJournal, journal="a-new-journal")
+    journal = partial(MemoryJournal, journal=f"a-{name}-journal")
     with (
         patch("tests.support.in_process.runtime.MemoryJournal", journal),
-        operated(folder / "new") as new,
+        operated(folder / name) as new,
     ):
         yield new
 
@@ -220,6 +224,40 @@ def test_a_takeover_keeps_only_the_newer_backups_even_if_tables_are_damaged(node
 
         damage(server.objects, "table")
         assert backup(new.url, where, None, Recorder())["only_copies"] == superseded
+
+
+def test_a_superseded_backup_outlasts_a_backup_that_does_not_list_it(node, server, tmp_path):
+    where = destination(server)
+    for _ in range(2):
+        backup(node.url, where, None, Recorder())
+    with new_cluster(tmp_path) as new:
+        restore(new.url, where, Recorder(), number=1)
+        record_takeover(new.url)
+        first = backup(new.url, destination(server, access_key=APPENDER), None, Recorder())
+        with writing(where) as folder:  # as release 0.7.0 does
+            folder.begin()
+            folder.add(replace(folder.backup(3), lineage=None, only_copies=()), HIGHEST)
+            assert remove_old(folder, Keep(1)).kept == [2, 4]
+        later = backup(new.url, where, 1, Recorder())
+        assert later["only_copies"] == first["only_copies"]
+        assert later["removed"] == [4]
+
+
+def test_of_two_clusters_that_have_taken_over_only_one_keeps_the_folder(node, tmp_path):
+    folder = tmp_path / "backups"
+    backup(node.url, folder, None, Recorder())
+    with new_cluster(tmp_path) as first, new_cluster(tmp_path, "rival") as second:
+        for cluster in (first, second):
+            with acting_with(cluster):
+                restore(cluster.url, folder, Recorder())
+        for cluster in (first, second):
+            with acting_with(cluster):
+                record_takeover(cluster.url)
+                backup(cluster.url, folder, 1, Recorder())
+        with acting_with(first), refused(Exit.USAGE, "another cluster has taken over"):
+            backup(first.url, folder, 1, Recorder())
+        kept = backup(second.url, folder, 1, Recorder())["only_copies"]
+        assert kept == [{"number": 2, "repository": "", "reason": "superseded"}]
 
 
 def test_a_repository_that_was_not_restored_protects_its_backup(node, tmp_path):
