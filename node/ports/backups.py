@@ -19,11 +19,13 @@ class BackupJob(msgspec.Struct, frozen=True):
 
 
 class BackupResult(msgspec.Struct, frozen=True):
-    """The fields have the same meaning as those of a ``ScheduledRun``."""
+    """The first three fields have the same meaning as those of a ``ScheduledRun``."""
 
     number: int = 0
     error: str = ""
     warning: str = ""
+    is_refused: bool = False
+    """Whether the job's secrets give no access to the bucket, so that a retry would fail too."""
 
 
 class BackupRunner(Protocol):

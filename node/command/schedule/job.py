@@ -21,7 +21,7 @@ from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
 from node.ports.backups import BackupJob, BackupResult
-from node.ports.errors import BucketFailed, NodeError
+from node.ports.errors import BucketFailed, BucketUnavailable, NodeError
 
 SOURCES_MAX = 3
 """If this many nodes fail in turn, the cause is elsewhere."""
@@ -49,7 +49,11 @@ def _result_of(job: BackupJob, home: Home) -> BackupResult:
             return BackupResult()
         return _back_up(job, destination, home) if job.task == "backup" else _verify(destination)
     except (CommandError, NodeSilent, NodeError, OSError) as error:
-        return BackupResult(error=str(error))
+        return BackupResult(error=str(error), is_refused=_is_refusal(error.__cause__))
+
+
+def _is_refusal(cause: BaseException | None) -> bool:
+    return isinstance(cause, BucketFailed) and not isinstance(cause, BucketUnavailable)
 
 
 def _back_up(job: BackupJob, destination: Destination, home: Home) -> BackupResult:

@@ -175,7 +175,8 @@ class BackupScheduler:
         return schedule is not None and schedule.running == claim
 
     async def _work(self, schedule: Schedule, task: Task) -> BackupResult:
-        """Tries the schedule's secrets in turn, and keeps the first that add a backup."""
+        """Tries the schedule's secrets in turn while they are refused, and keeps the first that add
+        a backup. An outage says nothing about them, and must not cost the operator's key."""
         if task == "verification" or not schedule.fallbacks:
             return await self._run_job(schedule, task, schedule.secrets)
         failures: list[BackupResult] = []
@@ -184,6 +185,8 @@ class BackupScheduler:
             if result.number:
                 await self._keep_secrets(schedule, box)
                 return _after_fallback(result, failures[0]) if failures else result
+            if not result.is_refused:
+                return result
             failures.append(result)
         return failures[0]
 
@@ -200,7 +203,7 @@ class BackupScheduler:
         try:
             secrets = await self._schedules.decrypt(box)
         except KeyRefused as refused:
-            return BackupResult(error=str(refused))
+            return BackupResult(error=str(refused), is_refused=True)
         sources = sorted(self._present(), key=lambda node: node != self._me)
         # A folder's run cannot move to another node, but it can read from another one.
         first = schedule.backup.failures % len(sources) if schedule.plan.node else 0

@@ -64,6 +64,8 @@ class Runner:
             raise
         if job.task == "verification":
             return BackupResult(error=self.damage)
+        if job.secrets == "revoked":
+            return BackupResult(error="access is denied", is_refused=True)
         return BackupResult(error=self.error) if self.error else BackupResult(number)
 
     async def remove_leftovers(self):
@@ -328,6 +330,21 @@ async def test_a_restored_schedule_waits_for_the_takeover(tmp_path):
 
         await writer.update("ada", lambda each: restoration.taken_over(each, 1))
         await cluster.reaches("ok")
+
+
+@pytest.mark.parametrize(("given", "kept"), [("given", "given"), ("revoked", "saved")])
+@simulated
+async def test_only_a_refusal_makes_a_restored_schedule_use_its_saved_key(tmp_path, given, kept):
+    async with with_hook_key(tmp_path) as cluster:
+        backups = cluster[A].service.backups
+        cluster[A].backups.error = "there is no quorum"
+        own = (tmp_path / "hook.key").read_bytes().strip()
+        await backups.restore("operator", BUCKET, encrypt_secret("saved", [own]), given=given)
+        await cluster.reaches("failed")
+        await cluster.reaches("ok")
+        assert {job.secrets for _, job in cluster.jobs} == {given, kept}
+        (box,) = backups.current[BUCKET_KEY].all_secrets
+        assert await backups.decrypt(box) == kept
 
 
 @simulated
