@@ -153,7 +153,9 @@ class RestoreRun:
         if not order.only:
             state = self.report.restoration
             if state and state["awaits_takeover"] and state["cluster_id"] == backup.cluster_id:
-                self.report.left_out += restore_schedule(self._source.url, self._folder, backup)
+                self.report.left_out += restore_schedule(
+                    self._source.url, self._folder, backup, self._reporter
+                )
             self._compare_accounts(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)

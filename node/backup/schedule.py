@@ -5,32 +5,40 @@ Restoring an earlier time must not bring back a revoked key or a shorter retenti
 comes from the bucket's last backup, and first tries the access that the restore was given. That may
 be a key that can only read, which a rehearsal cannot find out without writing. The saved secrets
 therefore stay as fallbacks, until a backup has shown which ones work.
+
+The last backup may also have the very mistake that the restore undoes, or come from a stolen node.
+So the schedule keeps whatever that backup's plan or the chosen one's would keep.
 """
 
 from contextlib import suppress
+
+from msgspec.structs import replace
 
 from node.access.records import ACCESS_REPOSITORY
 from node.answers.nodes import Health
 from node.backup.backup_set import Backup, BackupSet, Damaged
 from node.backup.objects import objects_of
 from node.backup.proof import value_of
+from node.backup.retention import Keep
 from node.backup.secrets import secrets_of
-from node.catalog.backup_schedules import BUCKET_KEY, FALLBACKS_MAX, Schedule, decode
+from node.catalog.backup_schedules import BUCKET_KEY, FALLBACKS_MAX, Plan, Schedule, decode
 from node.catalog.repositories import cluster_tag
 from node.client.errors import CommandError
+from node.client.progress import Reporter
 from node.client.rest import get
 from node.client.schedules import set_restored_schedule
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 
 
-def restore_schedule(url: str, folder: BackupSet, backup: Backup) -> list[str]:
+def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Reporter) -> list[str]:
     """The cluster must await a takeover, so that the schedule does not run yet.
     Returns what was left out."""
-    saved = [each for each in (_last_schedule(folder), _schedule_in(folder, backup)) if each]
+    chosen = _schedule_in(folder, backup)
+    saved = [each for each in (_last_schedule(folder), chosen) if each]
     if not saved:
         return []
-    plan = saved[0].plan
+    plan = _with_longer_retention(saved[0].plan, chosen.plan if chosen else None)
     alike = (each for each in saved if each.plan.destination == plan.destination)
     box, *fallbacks = dict.fromkeys(box for each in alike for box in each.all_secrets)
 
@@ -43,12 +51,27 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup) -> list[str]:
             given = secrets_of(folder.destination)
     try:
         set_restored_schedule(url, plan, box, fallbacks[:FALLBACKS_MAX], given)
-    except CommandError:
+    except CommandError as error:
         return [
-            f"the schedule of backups to {plan.destination}, which needs an operator and "
-            "the old hook.key; see: gitquorum schedule-backup --help"
+            f"the schedule of backups to {plan.destination} ({error}); "
+            "see: gitquorum schedule-backup --help"
         ]
+    retention = Keep(**plan.keep).options or "--keep-all"
+    credentials = "the credentials that you gave" if given else "its saved credentials"
+    reporter.progress(
+        f"the restored schedule for {plan.destination} has {retention}, and stores {credentials}"
+    )
     return []
+
+
+def _with_longer_retention(last: Plan, chosen: Plan | None) -> Plan:
+    """A cluster that had no schedule for the destination removed nothing there."""
+    if not (chosen and chosen.destination == last.destination and chosen.keep and last.keep):
+        return replace(last, keep={})
+    keep = dict(last.keep)
+    for kind, count in chosen.keep.items():
+        keep[kind] = max(count, keep.get(kind, 0))
+    return replace(last, keep=keep)
 
 
 def _last_schedule(folder: BackupSet) -> Schedule | None:

@@ -24,7 +24,8 @@ from node.facade import Service
 from node.protocol.model.names import check_node_id
 
 PATH = "/-/backup-schedules"
-BODY_BYTES_MAX = 16 * 1024
+BODY_BYTES_MAX = 128 * 1024
+"""A restored schedule comes with up to five sets of secrets, and each may have a private CA."""
 
 
 class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):

@@ -3,8 +3,10 @@
 from node.checks.restoration import restrictions
 from node.client.errors import CommandError, Exit
 from node.client.restoration import record_takeover, restoration_at
+from node.client.schedules import schedules_at
 from node.command.options import Confirm, NodeUrl
 from node.command.output import Output
+from node.command.schedule.options import what_is_kept, when
 
 
 def take_over(url: NodeUrl, output: Output, confirm: Confirm) -> None:
@@ -31,5 +33,12 @@ def take_over(url: NodeUrl, output: Output, confirm: Confirm) -> None:
             f"It continues from backup {state['backup']} of {state['backup_at']}. "
             "Any newer backups stay until you give them up."
         )
+    for schedule in schedules_at(url):
+        if schedule["backup"]["state"] == "held":
+            times = when(schedule["every_hours"], schedule["at"])
+            output.progress(
+                f"It will back up to {schedule['destination']} at once and {times}, "
+                f"and keep {what_is_kept(schedule['keep'])}."
+            )
     confirm("Is the original cluster gone for good?")
     output.result(record_takeover(url), "this cluster has taken over; check it: gitquorum doctor")

@@ -164,7 +164,7 @@ class _Command:
         try:
             if folder:
                 self._prepare(destination, folder)
-            with self._output.waiting(f"waiting for a node to try {plan.destination} …"):
+            with self._output.waiting(f"waiting for a node to accept {plan.destination} …"):
                 schedule = set_schedule(
                     self._url(), plan, secrets, is_empty=not backups, basis=present.basis
                 )

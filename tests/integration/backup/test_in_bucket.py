@@ -6,20 +6,27 @@ from dataclasses import replace
 from functools import partial
 from hashlib import sha256
 from types import SimpleNamespace
-from unittest.mock import patch
+from unittest.mock import Mock, patch
 
 import pytest
 
 from node.backup import Destination, Keep, saved_keys, verify_backups, writing
 from node.backup.prune import remove_old
 from node.backup.rebuild import Rebuild
+from node.backup.secrets import secrets_of
+from node.catalog.backup_schedules import FALLBACKS_MAX, Plan
+from node.catalog.restoration import Restoration
 from node.client.errors import Exit
 from node.client.rest import acting_with
-from node.client.restoration import record_takeover
+from node.client.restoration import record_restoration, record_takeover
+from node.client.schedules import schedules_at, set_restored_schedule
 from node.client.uploads import upload_all
 from node.command.backup.backup import backup
+from node.command.backup.destination import CA_BYTES_MAX
 from node.command.backup.restore import restore
 from node.command.backup.verify import verify
+from node.command.cluster.takeover import take_over
+from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
 from node.crypto.invitations import Welcome
 from node.protocol.levels import HIGHEST
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
@@ -54,12 +61,12 @@ def node(tmp_path):
 
 
 @contextmanager
-def new_cluster(folder, name="new"):
+def new_cluster(folder, name="new", **settings):
     """A cluster's ID follows from the name of its first journal."""
     journal = partial(MemoryJournal, journal=f"a-{name}-journal")
     with (
         patch("tests.support.in_process.runtime.MemoryJournal", journal),
-        operated(folder / name) as new,
+        operated(folder / name, **settings) as new,
     ):
         yield new
 
@@ -258,6 +265,31 @@ def test_of_two_clusters_that_have_taken_over_only_one_keeps_the_folder(node, tm
             backup(first.url, folder, 1, Recorder())
         kept = backup(second.url, folder, 1, Recorder())["only_copies"]
         assert kept == [{"number": 2, "repository": "", "reason": "superseded"}]
+
+
+def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(server, tmp_path):
+    where = destination(server)
+    keys = [new_hook_key()]
+    hook_key = tmp_path / "hook.key"
+    write_hook_keys(hook_key, keys)
+    with_cas = (replace(where, ca=str(each) * CA_BYTES_MAX) for each in range(FALLBACKS_MAX + 1))
+    box, *fallbacks = (encrypt_secret(secrets_of(each), keys) for each in with_cas)
+    with operated(tmp_path / "old", hook_key=hook_key) as old:
+        record_restoration(old.url, Restoration())  # so that its schedules do not run
+        for keep in ({}, {"last": 5, "daily": 30}, {"last": 1, "monthly": 2}):
+            set_restored_schedule(old.url, Plan(where.name, keep=keep), box, fallbacks, "")
+            backup(old.url, where, None, Recorder())
+
+    output = Recorder()
+    with new_cluster(tmp_path, hook_key=hook_key) as new:
+        for number, keep in ((1, {}), (2, {"last": 5, "daily": 30, "monthly": 2})):
+            restore(new.url, where, output, number=number)
+            assert [each["keep"] for each in schedules_at(new.url)] == [keep]
+        with pytest.raises(KeyboardInterrupt):
+            take_over(new.url, output, Mock(side_effect=KeyboardInterrupt))
+    said = "\n".join(output.said)
+    assert "has --keep-all, and stores the credentials that you gave" in said
+    assert "keep the last 5 backups, 2 monthly, 30 daily" in said
 
 
 def test_a_repository_that_was_not_restored_protects_its_backup(node, tmp_path):
