@@ -470,8 +470,9 @@ class Rebuild:
             )
             sender.missing_files = True  # the large files are uploaded after the refs
             # If the repository has refs or inherits rules, only the marker shows that this is a
-            # restore.
-            needs_marker = sender.refs or self._rights.protections.inherits(name)
+            # restore. But pre_receive may refuse an admin's marker.
+            is_continued = sender.refs and self._rights.by_operator
+            needs_marker = is_continued or self._rights.protections.inherits(name)
             if rest.refs and (size >= LARGE_BYTES or needs_marker):
                 sender.mark_incomplete()
             # Restore statuses and releases first. Otherwise a client could write a new status

@@ -309,6 +309,11 @@ class RestoreRun:
                 )
         names: Sequence[str] = order.only or [name for name in rebuild.ids if not is_system(name)]
         rebuild.all([RepoId(name) for name in names if name not in skip and name in rebuild.ids])
+        if report.failed and not rights.by_operator:
+            self._reporter.progress(
+                "pre_receive and the limits on size apply to an admin's token; "
+                "if one has refused a repository, run the restore on a node's machine"
+            )
         if order.only and not (self._is_whole and rights.continues):
             report.rights = report.rights or "accounts and grants are not restored with --only"
         else:

@@ -194,6 +194,11 @@ class Rights:
         )
 
     @property
+    def by_operator(self) -> bool:
+        """Whether the caller is exempt from ``pre_receive`` and the limits on size."""
+        return self._caller.get("may") == "operator"
+
+    @property
     def same_cluster(self) -> bool:
         """Whether this is the cluster that was backed up."""
         return self._same

@@ -110,7 +110,7 @@ class Schedule(_Record, frozen=True):
     secrets: str = ""
     """What opens the destination, encrypted like a webhook's secret."""
     fallbacks: tuple[str, ...] = ()
-    """After a restore, the secrets to try if those are refused. The first backup ends the choice."""
+    """After a restore, the secrets to try if those are refused. The first backup decides."""
     timer: bool = False
     """Whether a systemd timer makes the backups. Its node then only reports them."""
     restored: bool = False

@@ -78,7 +78,7 @@ _FIXES = (
         "restore-file-limit",
         "restore_under_a_stricter_policy",
         "The limits on large files do not apply to a restore.",
-        rewritten(LargeFileService, "upload", ("if restores else", "if False else")),
+        rewritten(LargeFileService, "upload", ("if is_exempt else", "if False else")),
     ),
     _of_backups(
         "restore-continued",

@@ -218,7 +218,8 @@ class LargeFileService:
     ) -> Outcome:
         """Stores a large file. If the outcome is committed, a quorum has the file on disk, or the
         bucket has it. The client's write access is checked again after the last byte has arrived.
-        If a cluster admin ``restores`` the file, quotas and the limits on size do not apply.
+        If a cluster admin ``restores`` the file, quotas do not apply. For an operator, neither do
+        the limits on size.
 
         Raises (the file is then not added to the repository):
             FileRefused, DiskRefused, BucketFailed, Busy, ReadUnavailable. Exceptions from
@@ -233,7 +234,8 @@ class LargeFileService:
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any
         # number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
-        refusal = self._room_refusal(register, file) if restores else self._refusal(register, file)
+        is_exempt = restores and who.may is Right.OPERATOR
+        refusal = self._room_refusal(register, file) if is_exempt else self._refusal(register, file)
         if refusal:
             raise refusal
         added_bytes = 0 if restores or file.sha256 in register.files else file.size_bytes

@@ -81,8 +81,9 @@ class ClientPushes:
             await self._access.require(by, Right.ADMIN)
             if await self._is_part_of_restore(request):
                 client.obeys_quotas = False
-                client.obeys_pre_receive = False
-                request = replace(request, source_bytes=RESTORED_PACK_BYTES)
+                if who.may is Right.OPERATOR:
+                    client.obeys_pre_receive = False
+                    request = replace(request, source_bytes=RESTORED_PACK_BYTES)
         if RESTORE_OPTION not in request.options:
             return await self._pushes.run(request, client)
 

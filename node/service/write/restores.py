@@ -1,8 +1,9 @@
 """Recognizes the pushes of ``gitquorum restore``.
 
-They bring back what a cluster has accepted before, so ``pre_receive``, quotas and the limits on a
-pack's size do not apply to them. Such a push comes from a cluster admin, goes to a repository that
-a restore has created and not finished, and changes no existing ref.
+Such a push goes to a repository that a restore has created, and changes no existing ref. It brings
+back what a cluster has accepted before, so it is exempt from the policy that its sender could
+change anyway. For a cluster admin, that is the quotas. For an operator, it is also ``pre_receive``
+and the limits on a pack's size.
 """
 
 from collections.abc import Sequence

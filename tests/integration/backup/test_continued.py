@@ -97,6 +97,16 @@ def test_stricter_settings_spare_a_restore_and_nothing_else(saved, tmp_path, mon
         claim = "-c", "http.extraHeader=X-Gitquorum-Restore: 1"
         pushed = node.git(*claim, "push", node.remote(APP, token), "main:big", cwd=work, ok=False)
         assert "exceeds maximum allowed size" in pushed.err
+
+        node.do("PATCH", "/access", {"root": {"kind": "user", "admin": True}})
+        admin = node.do("POST", "/tokens", {"for": "root", "name": "new", "may": "all"})["token"]
+        marker = "main~:refs/gitquorum/incomplete/restore/late"
+        words = "push", "-o", "restored-refs", node.remote(APP, admin), marker
+        assert "no ticket" in node.git(*words, cwd=work, ok=False).err
+        node.secret = lambda url: admin
+        with pytest.raises(CommandError, match="lfs_file_bytes_max"):
+            upload(node, tmp_path, b"new", restores=True)
+
         node.secret = lambda url: token
         with pytest.raises(CommandError, match="admin"):
             upload(node, tmp_path, b"new", restores=True)
@@ -147,3 +157,15 @@ def test_a_cluster_that_was_not_new_gives_its_owners_no_saved_repository(saved, 
         with pytest.raises(CommandError, match="2 repositories are not restored"):
             restore(node.url, saved[0], output)
     assert "existing acme would gain access" in output.said[-1]
+
+
+def test_an_admin_continues_a_restore_although_the_saved_quota_is_back(saved, tmp_path):
+    folder, _ = saved
+    with operated(tmp_path / "node") as node:
+        node.do("PATCH", "/access", {"root": {"kind": "user", "admin": True}})
+        token = node.do("POST", "/tokens", {"for": "root", "name": "new", "may": "all"})["token"]
+        node.secret = lambda url: token
+        with outage_in(Rebuild, "_one", lambda name, _: name == APP):
+            restore(node.url, folder, Recorder())
+        output = Recorder()
+        assert restore(node.url, folder, output)["restored"] == [APP]
