@@ -45,6 +45,7 @@ from node.client.sending.pieces import Sender
 from node.client.uploads import upload_all
 from node.client.wording import counted, megabytes
 from node.client.writes import settled, write
+from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import feature_of, is_metadata
@@ -78,7 +79,7 @@ def is_system(name: str) -> bool:
 def _is_outage(error: Exception) -> bool:
     if isinstance(error, CommandError):
         return error.code is Exit.UNAVAILABLE
-    return isinstance(error, NodeSilent)
+    return isinstance(error, NodeSilent | BucketUnavailable)
 
 
 def _left_by_another_run(name: RepoId, command: str) -> CommandError:
@@ -143,7 +144,7 @@ class Rebuild:
                 written = self._one(self.ids[saved_name], name)
                 results = self._report.restored if written else self._report.existing
                 results[name] = None
-            except (CommandError, Damaged, NodeSilent, OSError) as error:
+            except (BucketFailed, CommandError, Damaged, NodeSilent, OSError) as error:
                 if _is_outage(error):
                     self._require_both_ends(name, error)
                     self._report.has_outage = True
@@ -154,7 +155,7 @@ class Rebuild:
         """Ends the restore if the cluster or the backup is unavailable as a whole, because every
         other repository would only wait for the same error."""
         if has_quorum(self._source.url):
-            with suppress(CommandError):
+            with suppress(BucketFailed, Damaged):
                 self._folder.records.read(backup_file(self._order.number))
                 return
         raise CommandError(

@@ -25,7 +25,7 @@ from node.backup.owners import Owners
 from node.backup.rebuild import Rebuild, is_system
 from node.backup.report import Order, Report
 from node.backup.rights import Rights
-from node.backup.schedule import restore_schedule
+from node.backup.schedule import missing_schedule, restore_schedule
 from node.backup.source import Source
 from node.catalog.restoration import Restoration
 from node.client import copies as listing
@@ -143,6 +143,7 @@ class RestoreRun:
 
         if not order.only:
             self._await_takeover(order.number, backup, rights)
+            self._restore_schedule(backup)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
         trust_names = order.trust_names or rights.has_saved_names
@@ -151,10 +152,10 @@ class RestoreRun:
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
-            state = self.report.restoration
-            if state and state["awaits_takeover"] and state["cluster_id"] == backup.cluster_id:
-                self.report.left_out += restore_schedule(
-                    self._source.url, self._folder, backup, self._reporter
+            if self.report.restored and rights.continues and not rights.is_new:
+                self._reporter.warning(
+                    "the restored repositories have their saved tokens and keys; "
+                    "if you have revoked all since the first attempt, revoke them again"
                 )
             self._compare_accounts(order.number, rights)
             if self._any_backup:
@@ -175,6 +176,17 @@ class RestoreRun:
                     "the original cluster, never run: gitquorum lfs prune --yes"
                 )
         self.report.restoration = restoration_at(url)
+
+    def _restore_schedule(self, backup: Backup) -> None:
+        """It precedes the repositories, because a takeover may follow an interrupted restore."""
+        state = self.report.restoration
+        if not (state and state["backup"] and state["cluster_id"] == backup.cluster_id):
+            return
+        url = self._source.url
+        if state["awaits_takeover"]:
+            self.report.left_out += restore_schedule(url, self._folder, backup, self._reporter)
+        else:
+            self.report.left_out += missing_schedule(url, self._folder, backup)
 
     def _resume(self, order: Order, request: Sequence[str]) -> list[int]:
         """Finishes the same request from the earlier backups that it began with. Returns their

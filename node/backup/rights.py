@@ -157,12 +157,17 @@ class Rights:
 
     @cached_property
     def continues(self) -> bool:
-        """Whether the cluster was new when a restore of this backup began."""
+        """Whether the cluster was new when a restore of this backup began. Until the takeover, a
+        later backup counts too, because the original may add one between two attempts."""
         state = None if self._same else restoration_at(self._source.url)
         if state is None:
             return False
         backup = self._backup
-        return (state["cluster_id"], state["backup_at"]) == (backup.cluster_id, backup.at)
+        if state["cluster_id"] != backup.cluster_id:
+            return False
+        if state["awaits_takeover"] and backup.cluster_id:
+            return state["backup_at"] <= backup.at
+        return state["backup_at"] == backup.at
 
     @property
     def has_saved_names(self) -> bool:

@@ -26,7 +26,8 @@ from node.catalog.repositories import cluster_tag
 from node.client.errors import CommandError
 from node.client.progress import Reporter
 from node.client.rest import get
-from node.client.schedules import set_restored_schedule
+from node.client.schedules import present_schedule, set_restored_schedule
+from node.ports.errors import BucketFailed
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 
@@ -64,6 +65,18 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Repo
     return []
 
 
+def missing_schedule(url: str, folder: BackupSet, backup: Backup) -> list[str]:
+    """After the takeover, a schedule is only reported. It would run at once, and the operator may
+    have removed it on purpose."""
+    saved = _schedule_in(folder, backup)
+    if not saved or present_schedule(url, "").report:
+        return []
+    return [
+        f"the schedule of backups to {saved.plan.destination}, because this cluster has already "
+        "taken over; see: gitquorum schedule-backup --help"
+    ]
+
+
 def _with_longer_retention(last: Plan, chosen: Plan | None) -> Plan:
     """A cluster that had no schedule for the destination removed nothing there."""
     if not (chosen and chosen.destination == last.destination and chosen.keep and last.keep):
@@ -79,7 +92,7 @@ def _last_schedule(folder: BackupSet) -> Schedule | None:
     if folder.destination.path:
         return None
     for _, backup in folder.newest_first():
-        with suppress(Damaged):
+        with suppress(BucketFailed, Damaged):
             found = _schedule_in(folder, backup)
             return found if found and found.plan.destination == folder.destination.name else None
     return None

@@ -55,7 +55,7 @@ def held_back(what: str) -> str:
 def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
     """Records a restore. A repeated one keeps what is known, and never undoes a takeover."""
     present = restoration_of(lists)
-    if present and present.taken_over_at_ms:
+    if present and present.taken_over_at_ms and present.backup:
         return {}
     known = msgspec.to_builtins(present or Restoration()) | msgspec.to_builtins(restoration)
     merged = Restoration(**known)

@@ -167,5 +167,4 @@ def test_an_admin_continues_a_restore_although_the_saved_quota_is_back(saved, tm
         node.secret = lambda url: token
         with outage_in(Rebuild, "_one", lambda name, _: name == APP):
             restore(node.url, folder, Recorder())
-        output = Recorder()
-        assert restore(node.url, folder, output)["restored"] == [APP]
+        assert restore(node.url, folder, Recorder())["restored"] == [APP]

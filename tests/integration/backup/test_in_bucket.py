@@ -17,9 +17,10 @@ from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import FALLBACKS_MAX, Plan
 from node.catalog.restoration import Restoration
 from node.client.errors import Exit
+from node.client.records import records
 from node.client.rest import acting_with
 from node.client.restoration import record_restoration, record_takeover
-from node.client.schedules import schedules_at, set_restored_schedule
+from node.client.schedules import remove_schedule, schedules_at, set_restored_schedule
 from node.client.uploads import upload_all
 from node.command.backup.backup import backup
 from node.command.backup.destination import CA_BYTES_MAX
@@ -33,7 +34,7 @@ from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.journal import MemoryJournal
-from tests.support.fakes.s3 import APPENDER
+from tests.support.fakes.s3 import APPENDER, Error
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer
 
@@ -283,10 +284,17 @@ def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(ser
     output = Recorder()
     with new_cluster(tmp_path, hook_key=hook_key) as new:
         for number, keep in ((1, {}), (2, {"last": 5, "daily": 30, "monthly": 2})):
-            restore(new.url, where, output, number=number)
+            with (
+                patch.object(Rebuild, "all", side_effect=KeyboardInterrupt),
+                pytest.raises(KeyboardInterrupt),
+            ):
+                restore(new.url, where, output, number=number)
             assert [each["keep"] for each in schedules_at(new.url)] == [keep]
         with pytest.raises(KeyboardInterrupt):
             take_over(new.url, output, Mock(side_effect=KeyboardInterrupt))
+        remove_schedule(new.url, "")
+        record_takeover(new.url)
+        assert "already taken over" in restore(new.url, where, output, number=2)["left_out"][0]
     said = "\n".join(output.said)
     assert "has --keep-all, and stores the credentials that you gave" in said
     assert "keep the last 5 backups, 2 monthly, 30 daily" in said
@@ -325,3 +333,40 @@ def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_p
     assert flaws() == ["cannot be read"]
     file.unlink()
     assert flaws() == ["is missing"]
+
+
+@pytest.mark.parametrize(
+    ("fault", "code"),
+    [(Error(403, "InvalidObjectState"), Exit.FAILED), ("overloaded", Exit.UNAVAILABLE)],
+)
+def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_path, fault, code):
+    where = destination(server)
+    node.do("POST", "/repos", {"repo_id": "acme/zoo"})
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}, WEB: {"grants": {"bob": "write"}}})
+    node.do("POST", "/tokens", {"for": WEB, "name": "ci", "may": "read"})
+    backup(node.url, where, None, Recorder())
+    with new_cluster(tmp_path) as new:
+        server.intercept = lambda _, path: fault if ".lfs" in path else None
+        with refused(code, ""):
+            restore(new.url, where, Recorder())
+        new.do("GET", "/repos/acme/zoo")
+        new.do("POST", "/tokens", {"for": "bob", "name": "new", "may": "read"})
+
+        server.intercept = lambda *_: None
+        with writing(where) as folder:  # the original has made a later backup meanwhile
+            folder.begin()
+            folder.add(replace(folder.backup(1), at="2999-01-01T00:00:00Z"), HIGHEST)
+        output = Recorder()
+        restore(new.url, where, output)
+        assert records(new.url)[WEB]["grants"] == {"bob": "write"}
+        assert any("revoke them again" in line for line in output.said)
+
+
+def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
+    folder = tmp_path / "backups"
+    backup(node.url, folder, None, Recorder())
+    with new_cluster(tmp_path) as new:
+        record_restoration(new.url, Restoration(with_settings=True))
+        record_takeover(new.url)
+        restore(new.url, folder, Recorder())
+        assert backup(new.url, folder, None, Recorder())["only_copies"] == []
