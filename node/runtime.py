@@ -15,7 +15,7 @@ from functools import partial
 
 import structlog
 
-from node.catalog.restoration import awaits_takeover
+from node.catalog.restoration import has_taken_over
 from node.common.fault_points import Faults
 from node.common.platform.capacity import Capacity
 from node.common.tasks import Supervisor, Tasks
@@ -507,10 +507,7 @@ def _cluster_view(config: Config, adapters: Adapters, supervisor: Supervisor) ->
     majority = Majority(config.me, peers, peers.clock)
     catalog = Catalog(nodes)
     if config.original_urls:
-        # A node that is starting or joining does not know the records yet.
-        config.follow_takeover(
-            lambda: catalog.loaded and catalog.version > 0 and not awaits_takeover(catalog.lists)
-        )
+        config.follow_takeover(lambda: catalog.loaded and has_taken_over(catalog.lists))
     locator = Locator(config, peers, nodes, catalog)
     outposts = OutpostView(config, peers, catalog)
     return ClusterView(nodes, peers, majority, catalog, locator, outposts)

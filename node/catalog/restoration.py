@@ -38,6 +38,12 @@ def awaits_takeover(lists: Lists) -> bool:
     return restoration is not None and not restoration.taken_over_at_ms
 
 
+def has_taken_over(lists: Lists) -> bool:
+    """A missing record is no takeover, because ``setup`` starts the node before it writes one."""
+    restoration = restoration_of(lists)
+    return bool(restoration and restoration.taken_over_at_ms)
+
+
 def holds_webhooks(lists: Lists) -> bool:
     """Whether events must wait, because their receivers may be serving the other cluster."""
     restoration = restoration_of(lists)

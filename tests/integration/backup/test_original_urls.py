@@ -19,7 +19,6 @@ async def test_the_saved_public_url_is_used_only_after_the_takeover(tmp_path, mo
     monkeypatch.setattr(InProcessCluster, "config", cache(InProcessCluster.config))
     url = f"http://{HOST}/git"
     async with site(tmp_path, public_url=url, original_urls=(url,), ssh_port=3021) as here:
-        await here.service.restorations.begin(Restoration(with_settings=True), by=OPERATOR)
         ada = await here.account("ada")
         await here.create("ada/web", {"a": "1"}, public=True)
 
@@ -29,6 +28,8 @@ async def test_the_saved_public_url_is_used_only_after_the_takeover(tmp_path, mo
             return [path for path, each in answers.items() if HOST.encode() in each.body]
 
         before = await naming_the_original()
+        await here.service.restorations.begin(Restoration(with_settings=True), by=OPERATOR)
+        before += await naming_the_original()
         await here.service.restorations.take_over(by=OPERATOR)
         await here.service.restorations.current()
         after = await naming_the_original()

@@ -5,6 +5,7 @@ from typing import Literal, get_args, get_origin
 import pytest
 
 from node.answers.records import ShownRecord
+from node.catalog.backup_schedules import Plan, Schedule
 from node.command.setup import saved_settings
 from node.command.setup.saved_services import saved_services
 from node.command.setup.saved_settings import Service, for_restore
@@ -21,13 +22,14 @@ SETTINGS = {
     "names nothing outside": {"cluster", "quorum", "consistency", "drill_token"},
 }
 RECORD_FIELDS = {
-    "unused until the takeover": "url",
+    "unused until the takeover": "url plan destination secrets fallbacks",
+    "never restored": "node running backup verification",
     "only compared with what a client presents": "links jobs origin",
     "a user's text, shown unchanged": "about team description target_url name body label",
     "names nothing outside": """
         protect tokens keys members renamed_to topics grants lost_files unfinished repos by format
         secret content_type refs deleted overwrite commit context creator rights sha256 uploader tag
-        target author assets
+        target author assets at_minute zone verify_days keep
     """,
 }
 
@@ -45,7 +47,7 @@ def test_every_setting_that_could_name_something_outside_is_classified():
     assert classified - Config.model_fields.keys() == set()
 
 
-@pytest.mark.parametrize("record", [ShownRecord, Status, Release, Asset])
+@pytest.mark.parametrize("record", [ShownRecord, Status, Release, Asset, Plan, Schedule])
 def test_every_restored_field_that_could_name_something_outside_is_classified(record):
     names = {name for name, kind in record.__annotations__.items() if holds_text(kind)}
     assert names.difference(" ".join(RECORD_FIELDS.values()).split()) == set()
