@@ -35,7 +35,9 @@ TIMEOUT_S = 5.0
 SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install systemd-timesyncd)"
 
 
-def check_machine(folder: Path, plan: Plan, *, had_node: bool = False) -> list[Check]:
+def check_machine(
+    folder: Path, plan: Plan, *, had_node: bool = False, dry_run: bool = False
+) -> list[Check]:
     """``had_node`` is true if the machine's earlier node is put aside. Its unit stays."""
     found = [each for each in machine.environment() if each.state != "ok"] + _installation(had_node)
     found += _address(plan) if plan.url else []
@@ -47,7 +49,7 @@ def check_machine(folder: Path, plan: Plan, *, had_node: bool = False) -> list[C
     elif isinstance(plan, Founding) and plan.shared and not had_node:
         found += saved_broker(plan.shared, plan.node_id)
     if isinstance(plan, Founding) and plan.shared:
-        found += saved_services(plan.shared.settings, folder)
+        found += saved_services(plan.shared.settings, folder, dry_run=dry_run)
     return found
 
 

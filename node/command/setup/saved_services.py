@@ -34,10 +34,12 @@ _WITHOUT = {
 }
 
 
-def saved_services(settings: Mapping[str, Any], folder: Path) -> Iterator[Check]:
+def saved_services(
+    settings: Mapping[str, Any], folder: Path, *, dry_run: bool = False
+) -> Iterator[Check]:
     """``folder`` is the node's."""
     if "lfs_store" in settings:
-        yield _bucket(settings, folder)
+        yield _bucket(settings, folder, dry_run=dry_run)
     if "pre_receive" in settings:
         yield _file(Service.PRE_RECEIVE, folder / settings["pre_receive"], folder)
     for issuer in settings.get("issuers", ()):
@@ -71,7 +73,7 @@ def saved_broker(saved: Welcome, founder: NodeId) -> Iterator[Check]:
             yield Check("broker", "note", detail, _fix(Service.BROKER, "name one with --broker"))
 
 
-def _bucket(settings: Mapping[str, Any], folder: Path) -> Check:
+def _bucket(settings: Mapping[str, Any], folder: Path, *, dry_run: bool) -> Check:
     service = Service.LFS_STORE
     values = {name: settings[name] for name in SETTINGS_OF[service] if name in settings}
     store = values["lfs_store"]
@@ -86,18 +88,20 @@ def _bucket(settings: Mapping[str, Any], folder: Path) -> Check:
         return Check(service, "note", detail, _fix(service, "set them in the node's environment"))
 
     try:
-        asyncio.run(_probe(Config.model_construct(**values)))
+        asyncio.run(_probe(Config.model_construct(**values), dry_run=dry_run))
     except (BucketFailed, TimeoutError) as error:
         detail = f"{store}: {str(error) or 'no answer in time'}"
         return Check(service, "problem", detail, _fix(service, "bring the bucket back"))
+    if dry_run:
+        return Check(service, "ok", f"the server of {store} answers; a dry run tries no write")
     return Check(service, "ok", f"{store} accepts files")
 
 
-async def _probe(config: Config) -> None:
+async def _probe(config: Config, *, dry_run: bool) -> None:
     bucket = S3Bucket(config)
     try:
         async with asyncio.timeout(BUCKET_S):
-            await bucket.check()
+            await (bucket.ping() if dry_run else bucket.check())
     finally:
         await bucket.close()
 

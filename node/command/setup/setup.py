@@ -91,7 +91,7 @@ def setup(
         if dry_run:
             checks = []
             if record is None and plan and not starts_over:
-                checks = _checked(home.folder, plan, output, had_node)
+                checks = _checked(home.folder, plan, output, had_node, dry_run=True)
             steps = given_up + _steps(home.folder, plan, record)
             _show_dry_run(checks, steps, output)
             return
@@ -212,8 +212,10 @@ def _make_room(place: Path, plan: Plan, output: Output) -> None:
         output.progress(f"the earlier node's data is in {aside}")
 
 
-def _checked(place: Path, plan: Plan, output: Output, had_node: bool) -> list[Check]:
-    checks = check_machine(place, plan, had_node=had_node)
+def _checked(
+    place: Path, plan: Plan, output: Output, had_node: bool, *, dry_run: bool = False
+) -> list[Check]:
+    checks = check_machine(place, plan, had_node=had_node, dry_run=dry_run)
     for each in checks:
         say = output.progress if each.state == "ok" else output.warning
         say(f"{each.state.replace('problem', 'PROBLEM'):<8}{each.check}: {each.detail}")

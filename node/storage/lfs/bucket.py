@@ -77,6 +77,12 @@ class S3Bucket:
             raise
         self.problem = ""
 
+    async def ping(self) -> None:
+        """Shows only that the server answers, because a missing key may get a 403."""
+        key = self._key(_PROBE)
+        async with self._client.stream("HeadObject", Key=key, expected=(200, 403, 404)):
+            pass
+
     async def _read_probe(self) -> None:
         async for _ in self.read(_PROBE, 0):
             pass

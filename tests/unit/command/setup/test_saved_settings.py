@@ -72,6 +72,8 @@ def test_each_lost_service_is_reported_with_the_option_that_leaves_it_out(tmp_pa
             "otlp_url": url,
         }
         (tmp_path / "policy").touch()
+        assert next(saved_services(saved, tmp_path / "node", dry_run=True)).state == "ok"
+        assert [method for method, _ in server.requests] == ["HEAD"]
         assert [each.state for each in saved_services(saved, tmp_path / "node")] == ["ok"] * 4
     (tmp_path / "policy").unlink()
 
