@@ -342,12 +342,13 @@ def test_verification_fails_if_the_saved_keys_are_altered_or_missing(node, tmp_p
 def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_path, fault, code):
     where = destination(server)
     node.do("POST", "/repos", {"repo_id": "acme/zoo"})
-    node.do("PATCH", "/access", {"bob": {"kind": "user"}, WEB: {"grants": {"bob": "write"}}})
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group"}})
+    node.do("PATCH", "/access", {WEB: {"grants": {"bob": "write"}}})
     node.do("POST", "/tokens", {"for": WEB, "name": "ci", "may": "read"})
     backup(node.url, where, None, Recorder())
     with new_cluster(tmp_path) as new:
         server.intercept = lambda _, path: fault if ".lfs" in path else None
-        with refused(code, ""):
+        with refused(code, "restored"):
             restore(new.url, where, Recorder())
         new.do("GET", "/repos/acme/zoo")
         new.do("POST", "/tokens", {"for": "bob", "name": "new", "may": "read"})

@@ -341,7 +341,7 @@ async def test_only_a_refusal_makes_a_restored_schedule_use_its_saved_key(tmp_pa
         own = (tmp_path / "hook.key").read_bytes().strip()
         await backups.restore("operator", BUCKET, encrypt_secret("saved", [own]), given=given)
         await cluster.reaches("failed")
-        await cluster.reaches("ok")
+        await cluster.reaches("ok" if kept == given else "warning")
         assert {job.secrets for _, job in cluster.jobs} == {given, kept}
         (box,) = backups.current[BUCKET_KEY].all_secrets
         assert await backups.decrypt(box) == kept
