@@ -1,10 +1,11 @@
 """Lists the commits that a ref update added, for inclusion in webhook events."""
 
 import asyncio
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from contextlib import aclosing, suppress
 from dataclasses import dataclass, field, replace
-from itertools import islice
+from functools import partial
+from typing import NamedTuple
 
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log, ObjectReader
@@ -33,8 +34,8 @@ class PushedCommit:
 
 @dataclass(frozen=True, slots=True)
 class Added:
-    """The new commits, oldest first.
-    If a limit is exceeded, the list is empty, as a partial list misleads path filters."""
+    """The new commits, oldest first. Beyond a limit, only the newest are listed, and none has
+    paths: a partial list of paths would make a receiver's filter skip a build that is needed."""
 
     commits: Sequence[PushedCommit] = ()
     head: PushedCommit | None = None
@@ -46,21 +47,27 @@ async def added(reader: ObjectReader, name: str, old: Oid, new: Oid, base: Oid) 
     For a new ref, commits reachable from ``base`` do not count as added."""
     if new == ZERO_OID:
         return Added()
-    commits = await _log(
-        reader,
-        name,
-        Log(new, base if old == ZERO_OID else old, COMMITS_MAX + 1, _FORMAT, paths=True),
-    )
-    heads = commits or await _log(reader, name, Log(new, ZERO_OID, 1, _FORMAT))
-    forced = old != ZERO_OID and bool(await _log(reader, name, Log(old, new, 1, _FORMAT)))
-    return Added(
-        commits[::-1] if len(commits) <= COMMITS_MAX else (), heads[0] if heads else None, forced
-    )
+    log = partial(_log, reader, name)
+    known = base if old == ZERO_OID else old
+    commits, is_whole = await log(Log(new, known, COMMITS_MAX + 1, _FORMAT, paths=True))
+    if not is_whole or len(commits) > COMMITS_MAX:
+        commits, is_whole = await log(Log(new, known, COMMITS_MAX, _FORMAT))
+
+    newest = commits or (await log(Log(new, ZERO_OID, 1, _FORMAT))).commits
+    listed = commits if is_whole else newest
+    forced = old != ZERO_OID and bool((await log(Log(old, new, 1, _FORMAT))).commits)
+    return Added(listed[::-1], newest[0] if newest else None, forced)
 
 
-async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommit]:
-    """Returns an empty list if a limit is exceeded or the commits were garbage collected.
-    The event is sent anyway."""
+class _Listing(NamedTuple):
+    commits: list[PushedCommit]
+    """Newest first."""
+    is_whole: bool
+
+
+async def _log(reader: ObjectReader, name: str, wanted: Log) -> _Listing:
+    """Returns the commits that fit in ``LOG_BYTES_MAX``. If not even the first one fits, it is
+    truncated. The list is empty if git is too slow, or the commits were garbage collected."""
     wanted = replace(wanted, with_graph=True)
     output = bytearray()
     with suppress(FetchFailed, TimeoutError):
@@ -68,20 +75,23 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> list[PushedCommi
             async for piece in pieces:
                 output += piece
                 if len(output) > LOG_BYTES_MAX:
-                    return []
-        return _parsed(iter(output.decode(errors="replace").split("\0")[:-1]))
-    return []
+                    commits = _parsed(output[:LOG_BYTES_MAX])
+                    return _Listing(commits[:-1] or commits, is_whole=False)
+        return _Listing(_parsed(output), is_whole=True)
+    return _Listing([], is_whole=False)
 
 
-def _parsed(words: Iterator[str]) -> list[PushedCommit]:
-    """Parses the NUL-separated log.
+def _parsed(output: bytearray) -> list[PushedCommit]:
+    """Parses the NUL-separated log, which may end anywhere.
     Each commit is an empty string, followed by its fields and then (status, path) pairs."""
     commits: list[PushedCommit] = []
+    text = output.decode(errors="replace").removesuffix("\0")
+    words = iter(text.split("\0") if text else ())
     for word in words:
         if word:
-            commits[-1].paths[next(words)] = word.strip()
+            commits[-1].paths[next(words, "")] = word.strip()
             continue
-        fields = islice(words, len(_FIELDS))
+        fields = [next(words, "") for _ in _FIELDS]
         oid, tree, at, author, author_email, committer, committer_email, message = fields
         at_s = int(at) if at.isdecimal() and len(at) < 12 else 0
         commits.append(

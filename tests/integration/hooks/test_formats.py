@@ -84,8 +84,18 @@ async def test_githubkit_accepts_the_ping_event_and_all_push_events(tmp_path, ca
         tip = await here.commit("acme/web", {"a": "3"}, onto=first, more=empty)
         push = await event()
         assert push.forced is True
-        assert push.commits == []
+        assert [each.id for each in push.commits] == [tip]
         assert push.head_commit.id == tip
+
+        monkeypatch.setattr(commits, "LOG_BYTES_MAX", 1000)
+        tip = await here.commit("acme/web", {f"file-{number}": "" for number in range(200)})
+        push = await event()
+        assert [(each.id, each.added) for each in push.commits] == [(tip, [])]
+
+        tip = await here.commit("acme/web", {"a": "4"}, "A long message. " * 200)
+        push = await event()
+        assert [each.id for each in push.commits] == [tip]
+        assert push.head_commit.message.startswith("A long message.")
 
         await push_to(
             here.service,
