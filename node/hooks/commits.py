@@ -75,18 +75,17 @@ async def _log(reader: ObjectReader, name: str, wanted: Log) -> _Listing:
             async for piece in pieces:
                 output += piece
                 if len(output) > LOG_BYTES_MAX:
-                    commits = _parsed(output[:LOG_BYTES_MAX])
+                    commits = _parsed(output[:LOG_BYTES_MAX] + b"\0")
                     return _Listing(commits[:-1] or commits, is_whole=False)
         return _Listing(_parsed(output), is_whole=True)
     return _Listing([], is_whole=False)
 
 
 def _parsed(output: bytearray) -> list[PushedCommit]:
-    """Parses the NUL-separated log, which may end anywhere.
+    """Parses the NUL-separated log, which may end after any field.
     Each commit is an empty string, followed by its fields and then (status, path) pairs."""
     commits: list[PushedCommit] = []
-    text = output.decode(errors="replace").removesuffix("\0")
-    words = iter(text.split("\0") if text else ())
+    words = iter(output.decode(errors="replace").split("\0")[:-1])
     for word in words:
         if word:
             commits[-1].paths[next(words, "")] = word.strip()
