@@ -57,7 +57,7 @@ async def upload_pack(
 ) -> None:
     """Serves ``POST …/git-upload-pack``.
     ``read`` reads the repository at the requested consistency."""
-    with Share(budget, config.fetch_request_bytes_max) as share:
+    with Share(budget, config.fetch_request_bytes_max, exchange.client) as share:
         body = await exchange.body.read_all(
             config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS
         )

@@ -136,7 +136,7 @@ class Backend:
             size = BODY_BYTES_MAX
         else:
             size = int(request.headers.get("content-length", "0"))
-        with Share(self._budget, BODY_COPIES * size) as share:
+        with Share(self._budget, BODY_COPIES * size, req.client) as share:
             if streams:
                 pass  # the handler reads the body, which may be large
             elif not req.reads:

@@ -43,7 +43,7 @@ from node.access.reach import editable
 from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.roles import role_of_account, roles_of, visible_to
-from node.access.rules import CLUSTER, Right, right_of, right_to_record
+from node.access.rules import CLUSTER, Right, client_of, right_of, right_to_record
 from node.access.tokens import MINUTES_MAX
 from node.answers.access import (
     AccessChange,
@@ -57,6 +57,7 @@ from node.answers.access import (
     WhoAmI,
 )
 from node.answers.outcomes import Unsettled
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.period import Period
 from node.common.text.access_records import shown_change
 from node.config import Config
@@ -111,6 +112,7 @@ EntryLimit = Annotated[
     ),
 ]
 
+LIST_WAIT_S = 600.0
 LISTS_MAX = 4
 """The limit on concurrent record listings.
 A listing is expensive, because it may have to scan all records."""
@@ -194,7 +196,7 @@ class AccessRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self._listing = asyncio.Semaphore(LISTS_MAX)
+        self._listing = ConcurrencyLimiter.for_node("lists", at_once=LISTS_MAX, wait_s=LIST_WAIT_S)
         self.router = RestRouter(tags=["access"], route_class=TaggedRoute)
         add = self.router.add
         link = {200: ("Link",)}
@@ -303,7 +305,7 @@ class AccessRoutes:
             following = cut or (names[len(records) - 1] if len(names) > len(records) else "")
             return AccessPage(records=records, next=write_cursor(following) if following else None)
 
-        async with self._listing:
+        async with self._listing.turn(ANY, client_of(who.name)):
             shown = await asyncio.to_thread(page)
         link = link_next(request, cursor=shown["next"], limit=limit, name=name, entries=entries)
         return answer(shown, headers=link if shown["next"] else None)
@@ -364,7 +366,7 @@ class AccessRoutes:
         else:
             remaining = roles_of(state, name.key, access.now, read_cursor(cursor))
             listed = islice(remaining, limit + 1 if limit else None)
-            async with self._listing:
+            async with self._listing.turn(ANY, client_of(request.state.who.name)):
                 found = await asyncio.to_thread(list, listed)
             holders = [holder for _, holder in found[:limit]]
             following = write_cursor(found[limit - 1][0]) if limit and len(found) > limit else None

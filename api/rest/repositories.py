@@ -43,6 +43,7 @@ from node.answers.repositories import (
     RepositoryPage,
     SweepState,
 )
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.ids import RepoId
@@ -52,6 +53,7 @@ from node.protocol.repack import size_of
 from node.service.read.incomplete import unfinished_command
 from node.service.read.reads import Consistency
 
+LIST_WAIT_S = 600.0
 LISTS_MAX = 4
 """How many lists are built concurrently.
 For a caller with few rights, the node has to scan all repositories."""
@@ -61,7 +63,7 @@ class RepositoryRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
-        self._listing = asyncio.Semaphore(LISTS_MAX)
+        self._listing = ConcurrencyLimiter.for_node("lists", at_once=LISTS_MAX, wait_s=LIST_WAIT_S)
         self._ref_pages = RefPages()
         self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         self._add_routes()
@@ -111,7 +113,8 @@ class RepositoryRoutes:
             _check_cursor_key(after)
         who = await visitor(self._service.access, by(request))
         prefix = f"{self._service.access.state.present_owner(owner.lower())}/" if owner else ""
-        async with self._listing:
+        client = client_of(self._service.access, who, request.scope)
+        async with self._listing.turn(ANY, client):
             found = await self._readable(who, after, limit + 1, prefix)
 
         shown = [_listed(register) for register in found[:limit]]

@@ -35,6 +35,7 @@ async def fetch_v2(call: Call) -> None:
     while await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, bytes_max) as share:
             async with call.request("clone") as exchange:
+                share.client = exchange.client
                 await _answer(
                     call, exchange, share, 2, await channel.section(bytes_max, _WHAT, share)
                 )
@@ -51,6 +52,7 @@ async def fetch_v0(call: Call) -> None:
     if await channel.more(SILENT_S) and not channel.ends():
         with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:
             async with call.request("clone") as exchange:
+                share.client = exchange.client
                 await _answer(
                     call, exchange, share, 0, await negotiate(call, exchange, register, share)
                 )

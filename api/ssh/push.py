@@ -38,7 +38,7 @@ async def push(call: Call) -> str:
     if not await channel.more(SILENT_S):
         return hint
 
-    with Share(call.ssh_context.budget, config.push_commands_bytes_max) as share:
+    with Share(call.ssh_context.budget, config.push_commands_bytes_max, exchange.client) as share:
         async with (
             call.request("refs", shows=False),
             aclosing(channel.pieces(config.push_commands_bytes_max, "the refs")) as pieces,

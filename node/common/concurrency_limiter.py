@@ -7,10 +7,9 @@ use only a share of the running slots and of the queue, so a burst on one reposi
 the others. While a repository is at its limit, its waiting requests do not block other
 repositories.
 
-A turn is the right to run one request. The client that now holds the fewest turns goes next. On a
-tie, the longest waiter wins. So a build farm can use all turns while it is alone, but another
-client does not wait behind the whole farm. A short string identifies each client
-(``access.rules.client_of``). Unknown clients share the empty string, and may fill the queue.
+A turn is the right to run one request. Clients share the node's turns, and those of each
+repository, by the rule of ``fair_shares.py``. On a tie, the longest waiter wins. Unknown clients
+may fill the queue.
 
 No turn is held during client I/O. Packs are received before the turn
 (``storage/git/receive/quarantine.py`` limits that separately), and answers are sent after the turn.
@@ -19,19 +18,23 @@ Uploads of large files are the exception, and have their own limiter.
 
 import asyncio
 import math
+import sys
 from collections import Counter, deque
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from typing import TypeVar
+from typing import Self, TypeVar
 
 from node.common.counts import Load
+from node.common.fair_shares import FairShares
 from node.ports.errors import Busy
 from node.protocol.model.ids import RepoId
 from node.protocol.model.reasons import Reason
 from node.protocol.timing import Timing
 
 LIMIT_S = Timing().limit_s
+ANY = RepoId("")
+"""The key of all requests to a limiter that does not tell repositories apart."""
 
 Name = TypeVar("Name", bound=str)
 
@@ -58,10 +61,12 @@ class ConcurrencyLimiter:
         limit_s: float = LIMIT_S,
         advances: Callable[[RepoId], bool] = lambda key: False,
         each: str = "repository",
+        charged: Callable[[RepoId], str] = lambda key: "",
     ) -> None:
         """A repository may run ``at_once_each`` requests at once, and may fill half of the queue. A
         client may fill half of the node's queue, and half of a repository's queue. ``each`` names
-        what is limited, if that is not a repository.
+        what is limited, if that is not a repository. ``charged`` says whose share a request
+        without a client counts against.
 
         A request waits for ``wait_s`` while no request ahead of it ends, and for ``limit_s`` in
         all, if that is longer. ``advances`` is asked before a request gives up, and may confirm
@@ -78,28 +83,40 @@ class ConcurrencyLimiter:
         self._ended_at = -math.inf
         self._ended_at_by_key: dict[RepoId, float] = {}
         """When a request last ended, for each repository that has waiting requests."""
-        self._working = 0
-        self._by_key: Counter[RepoId] = Counter()
-        self._by_client: Counter[str] = Counter()
+        self._charged = charged
+        self._shares = FairShares(at_once)
+        self._shares_by_key: dict[RepoId, FairShares] = {}
         self._waiters: deque[_Waiter] = deque()
         self._waiting_by_key: Counter[RepoId] = Counter()
         self._waiting_by_client: Counter[str] = Counter()
         self.refused = 0
 
+    @classmethod
+    def for_node(cls, what: str, *, at_once: int, wait_s: float) -> Self:
+        """Returns a limiter for the key ``ANY``. Only ``connections_max`` bounds its queue."""
+        return cls(
+            what,
+            at_once=at_once,
+            at_once_each=at_once,
+            waiting=sys.maxsize,
+            wait_s=wait_s,
+            limit_s=wait_s,
+        )
+
     def __repr__(self) -> str:
         return (
-            f"<Limiter {self._what}: {self._working}/{self._at_once} run, "
+            f"<Limiter {self._what}: {self._shares.used}/{self._at_once} run, "
             f"{len(self._waiters)} wait, {self.refused} refused>"
         )
 
     @property
     def load(self) -> Load:
-        return Load(self._working, len(self._waiters), self._at_once, self.refused)
+        return Load(self._shares.used, len(self._waiters), self._at_once, self.refused)
 
     def check(self, key: RepoId, client: str = "") -> None:
         """Raises ``Busy`` if a request would be refused now, so that the caller can avoid reading
         the request's body."""
-        if self.is_free(key):
+        if self.is_free(key, client):
             return
         if self._waiting_by_key[key] >= self._waiting_each:
             self._refuse(
@@ -135,8 +152,13 @@ class ConcurrencyLimiter:
         finally:
             self.release(key, client)
 
-    def is_free(self, key: RepoId) -> bool:
-        return self._working < self._at_once and self._by_key[key] < self._at_once_each
+    def is_free(self, key: RepoId, client: str = "") -> bool:
+        client = client or self._charged(key)
+        shares = self._shares_by_key.get(key)
+        return (shares is None or shares.admits(client)) and self._shares.admits(client)
+
+    def has_requests_of(self, client: str) -> bool:
+        return bool(self._shares.held_by(client)) or client in self._waiting_by_client
 
     @property
     def _client_share(self) -> int:
@@ -153,9 +175,9 @@ class ConcurrencyLimiter:
     async def acquire(self, key: RepoId, client: str, waited_s: float) -> None:
         """Like ``turn``, for a caller that calls ``release`` itself."""
         self.check(key, client)
-        if self.is_free(key):
-            # Skipping the queue is fair here, because every waiting request is blocked by its own
-            # repository's limit.
+        client = client or self._charged(key)
+        if self.is_free(key, client):
+            # Skipping the queue is fair here, because no waiting request may take this turn.
             self.enter(key, client)
             return
         waiter = _Waiter(key, client, asyncio.get_running_loop().create_future())
@@ -184,7 +206,8 @@ class ConcurrencyLimiter:
 
     def _last_end(self, key: RepoId) -> float:
         """When a request last ended that was in the way of this repository's requests."""
-        if self._by_key[key] >= self._at_once_each:
+        shares = self._shares_by_key.get(key)
+        if shares and shares.used >= shares.size:
             return self._ended_at_by_key.get(key, -math.inf)
         return self._ended_at
 
@@ -198,39 +221,43 @@ class ConcurrencyLimiter:
 
     def enter(self, key: RepoId, client: str) -> None:
         """Takes a turn at once, even beyond the limits."""
-        self._working += 1
-        self._by_key[key] += 1
-        self._by_client[client] += 1
+        if key not in self._shares_by_key:
+            self._shares_by_key[key] = FairShares(self._at_once_each)
+        self._shares_by_key[key].take(client)
+        self._shares.take(client)
 
     def release(self, key: RepoId, client: str) -> None:
-        self._working -= 1
-        _decrement(self._by_key, key)
+        client = client or self._charged(key)
+        self._shares.release(client)
+        self._shares_by_key[key].release(client)
+        if not self._shares_by_key[key].used:
+            del self._shares_by_key[key]
         if self._waiters:
             self._ended_at = asyncio.get_running_loop().time()
             if key in self._waiting_by_key:
                 self._ended_at_by_key[key] = self._ended_at
-        while self._working < self._at_once:
+        while self._waiters:
             waiter = self._next()
             if waiter is None:
                 break
             self._dequeue(waiter)
             self.enter(waiter.key, waiter.client)
             waiter.turn.set_result(None)
-        # Decrement last, so that other clients win ties against this client.
-        _decrement(self._by_client, client)
 
     def _next(self) -> _Waiter | None:
-        """Returns the next waiter whose repository is below its limit."""
-        fewest = min((self._by_client[client] for client in self._waiting_by_client), default=0)
+        """Returns the waiter that goes next, among those that may run."""
+        shares = self._shares
+        ranks = {each: shares.rank(each) for each in self._waiting_by_client if shares.admits(each)}
+        lowest = min(ranks.values(), default=math.inf)
         found = None
-        least = math.inf
+        found_rank = math.inf
         for waiter in self._waiters:
-            holds = self._by_client[waiter.client]
-            if holds < least and self.is_free(waiter.key):
+            if found_rank == lowest:
+                break
+            rank = ranks.get(waiter.client, math.inf)
+            if rank < found_rank and self.is_free(waiter.key, waiter.client):
                 found = waiter
-                least = holds
-                if holds == fewest:
-                    break
+                found_rank = rank
         return found
 
     def _dequeue(self, waiter: _Waiter) -> None:
@@ -243,6 +270,11 @@ class ConcurrencyLimiter:
     def _refuse(self, text: str, reason: Reason = Reason.OVERLOADED) -> None:
         self.refused += 1
         raise Busy(reason.worded(f"{text}; try again in a second"))
+
+
+def owner_in(repository: RepoId) -> str:
+    """Returns the owner under whom a repository was created."""
+    return repository.partition("/")[0]
 
 
 def _decrement(counts: Counter[Name], name: Name) -> None:

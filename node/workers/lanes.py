@@ -3,7 +3,8 @@
 A signed-in caller's job begins in the *quick* lane. If it turns out to be slow, it moves to the
 *long* lane while it keeps running, and its quick slot goes to the next job. The node remembers that
 this kind of walk is slow for this account in this repository. Its further jobs of the kind queue
-for the long lane at once, until one of them is quick again.
+for the long lane at once, until one of them is quick again. That is only a guess, so it never makes
+a job wait behind other accounts alone.
 
 Jobs that move may fill the long lane to twice its limit. Only beyond that is a job stopped, to
 start again when its turn comes. Anonymous callers have a lane of their own, and never leave it.
@@ -130,16 +131,16 @@ class Slot:
         if self._client is None:
             await self._wait("anonymous", RepoId("anonymous"), "")
             return
-        if not self._is_slow():
+        if not self._begins_in_long_lane():
             await self._wait("quick", RepoId(self._who), self._who)
             self._is_quick = True
         # A job of the same kind may have turned out slow during the wait.
-        if self._is_slow():
+        if self._begins_in_long_lane():
             await self.take_long(on_long_wait)
 
     async def take_long(self, on_long_wait: Callable[[], object]) -> None:
         self.release()
-        if not self._lanes.long.is_free(self._kind):
+        if not self._lanes.long.is_free(self._kind, self._who):
             self._lanes.long.check(self._kind, self._who)
             on_long_wait()
         await self._wait("long", self._kind, self._who)
@@ -149,7 +150,8 @@ class Slot:
         room."""
         self._record(slow=True)
         long = self._lanes.long
-        if self._is_quick and long.load.running < 2 * long.load.limit:
+        has_room = long.load.running < 2 * long.load.limit or long.is_free(self._kind, self._who)
+        if self._is_quick and has_room:
             self.release()
             long.enter(self._kind, self._who)
             self._release = partial(long.release, self._kind, self._who)
@@ -168,15 +170,18 @@ class Slot:
         self._release = None
         self._is_quick = False
 
-    def _is_slow(self) -> bool:
-        return bool(self._lanes.slow_kinds.get((self._who, self._kind)))
+    def _begins_in_long_lane(self) -> bool:
+        if not self._lanes.slow_kinds.get((self._who, self._kind)):
+            return False
+        long = self._lanes.long
+        return long.is_free(self._kind, self._who) or long.has_requests_of(self._who)
 
     async def _wait(self, lane: str, key: RepoId, who: str) -> None:
         limiter: ConcurrencyLimiter = getattr(self._lanes, lane)
         now = asyncio.get_running_loop().time
         queued_at = now()
         before_s = self._spent.waiting_s
-        must_wait = not limiter.is_free(key)
+        must_wait = not limiter.is_free(key, who)
         try:
             await limiter.acquire(key, who, before_s)
             self._release = partial(limiter.release, key, who)

@@ -56,6 +56,7 @@ class LargeFileArchives:
             waiting=ARCHIVES_WAITING_MAX,
             wait_s=ARCHIVE_WAIT_S,
             each="client",
+            charged=str,
         )
 
     def enabled(self, register: Register) -> bool:

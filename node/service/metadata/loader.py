@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 
 from node.common.bounded_dict import LruCache
-from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
@@ -30,7 +30,12 @@ class Loader:
         self._storage = storage
         self._contents = contents
         self._limiter = ConcurrencyLimiter(
-            "reads of statuses and releases", at_once=4, at_once_each=2, waiting=512, wait_s=10
+            "reads of statuses and releases",
+            at_once=4,
+            at_once_each=2,
+            waiting=512,
+            wait_s=10,
+            charged=owner_in,
         )
         self._cache = LruCache[tuple[RepoId, RefName], MetadataCommit](CACHE_BYTES_MAX)
 

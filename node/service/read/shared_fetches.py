@@ -1,8 +1,8 @@
 """Schedules a node's fetches: identical requests share one answer, and each answer waits for its
 turn to run git.
 
-A limited number of ``git upload-pack`` processes run at once. The next turn goes to the client that
-holds the fewest turns, and ties go to the one that has waited longest. Waiting clients are told how
+A limited number of ``git upload-pack`` processes run at once. Clients share them by the rule of
+``fair_shares.py``, and ties go to the one that has waited longest. Waiting clients are told how
 many fetches are ahead. Identical requests for the same version share a ``SharedAnswer``, so 48
 clones by a CI system cost as much as one. Most requests are never repeated, so an answer is cached
 for a while only if it was requested twice.
@@ -20,6 +20,7 @@ from operator import itemgetter
 
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
+from node.common.fair_shares import FairShares
 from node.common.tasks import cancel_all
 from node.ports.errors import Busy
 from node.ports.objects import ObjectStore
@@ -74,11 +75,9 @@ class Turns:
     A shared answer is charged to the requester with the fewest turns."""
 
     def __init__(self, at_once: int, clock: Clock) -> None:
-        self._at_once = self._free = at_once
+        self._shares = FairShares(at_once)
         self._refused = 0
         self._clock = clock
-        self._held: Counter[str] = Counter()
-        """The number of turns that each client holds."""
         self._waiting: list[_WaitingAnswer] = []
         """The answers that are waiting for a turn, in order of arrival."""
         self._dropped_at = 0.0
@@ -88,7 +87,7 @@ class Turns:
 
     @property
     def load(self) -> Load:
-        return Load(self._at_once - self._free, len(self._waiting), self._at_once, self._refused)
+        return Load(self._shares.used, len(self._waiting), self._shares.size, self._refused)
 
     def before(self, answer: SharedAnswer) -> int | None:
         """Returns how many answers are ahead in the queue, or ``None`` if it is not queued.
@@ -100,6 +99,11 @@ class Turns:
             }
             self._positions_until = now + POSITIONS_S
         return self._positions.get(answer)
+
+    def joined(self, client: str) -> None:
+        """Called when a client joins an answer, which may then be entitled to the reserve."""
+        if self._waiting and self._shares.admits(client):
+            self._grant()
 
     def held_up(self, answer: SharedAnswer) -> None:
         """Drops the answer's slow readers if other answers are queued. Called while git is blocked
@@ -123,19 +127,22 @@ class Turns:
 
     def _order(self) -> list[tuple[str, _WaitingAnswer]]:
         """Returns the order in which waiters would be served if no other turn were released."""
-        held = self._held.copy()
+        ahead = Counter[str]()
+
+        def rank(client: str) -> float:
+            return self._shares.rank(client) + ahead[client]
+
         ranked = []
         for waiter in self._waiting:
-            client = _lightest(waiter.answer, held)
-            ranked.append((held[client], client, waiter))
-            held[client] += 1
+            client = _lightest(waiter.answer, rank)
+            ranked.append((rank(client), client, waiter))
+            ahead[client] += 1
         return [(client, waiter) for _, client, waiter in sorted(ranked, key=itemgetter(0))]
 
     async def _acquire(self, answer: SharedAnswer) -> str:
-        if self._free:
-            self._free -= 1
-            client = _lightest(answer, self._held)
-            self._held[client] += 1
+        client = _lightest(answer, self._shares.rank)
+        if self._shares.admits(client):
+            self._shares.take(client)
             return client
 
         turn: asyncio.Future[str] = asyncio.get_running_loop().create_future()
@@ -159,23 +166,22 @@ class Turns:
             self._positions.pop(answer, None)
 
     def _release(self, client: str) -> None:
-        """Passes the turn to the next waiter.
+        self._shares.release(client)
+        self._grant()
+
+    def _grant(self) -> None:
+        """Passes the free turns to the next waiters.
         Skips cancelled waiters, which remove themselves from the queue."""
-        order = self._order()
-        # As in ``concurrency_limiter.py``, the order above still counts the released turn.
-        self._held -= Counter([client])
-        for following, waiter in order:
-            if not waiter.turn.done():
+        for client, waiter in self._order():
+            if not waiter.turn.done() and self._shares.admits(client):
                 self._waiting.remove(waiter)
-                self._held[following] += 1
-                waiter.turn.set_result(following)
-                return
-        self._free += 1
+                self._shares.take(client)
+                waiter.turn.set_result(client)
 
 
-def _lightest(answer: SharedAnswer, held: Counter[str]) -> str:
+def _lightest(answer: SharedAnswer, rank: Callable[[str], float]) -> str:
     """Among the answer's clients, returns the one that holds the fewest turns."""
-    return min(answer.clients, key=held.__getitem__, default="")
+    return min(answer.clients, key=rank, default="")
 
 
 class Fetches:
@@ -215,7 +221,7 @@ class Fetches:
         """Returns a reader of the answer for ``key``. If no such answer is available, ``make``
         produces it. Because git copies some data unchecked, even a successful answer may be
         corrupt; the ``doubt`` callback reports such a suspicion. ``client`` identifies the caller
-        (see ``concurrency_limiter.py``). ``ready`` is awaited before the answer is queued."""
+        (see ``fair_shares.py``). ``ready`` is awaited before the answer is queued."""
         answer = self._answers.get(key)
         lately = self._clock.now() - self._requested_at.get(key, -KEEP_S) < KEEP_S
         if lately and (answer is None or not answer.readers):
@@ -228,6 +234,7 @@ class Fetches:
             self._alive[answer] = asyncio.create_task(self._make(answer, make, ready))
 
         answer.clients.add(client)
+        self._turns.joined(client)
         timer = self._kept.pop(answer, None)
         if timer is not None:
             timer.cancel()

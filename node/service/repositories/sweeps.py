@@ -6,7 +6,7 @@ from collections.abc import Collection
 from dataclasses import dataclass
 
 from node.access.rules import Credential
-from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
 from node.maintenance.housekeeping.gc_roots import oldest_kept, roots_of
 from node.maintenance.housekeeping.lfs_gc import count_dropped, drop_files, old_files
@@ -60,7 +60,7 @@ class Sweeps:
         self._contents = contents
         self._replacing = replacing
         self._previews = ConcurrencyLimiter(
-            "sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20
+            "sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20, charged=owner_in
         )
 
     async def start(

@@ -100,6 +100,22 @@ async def test_a_quick_job_passes_slow_ones_of_its_kind_from_another_account(wor
     await crowd
 
 
+@pytest.mark.parametrize("greedy", [["bob"], ["bob", "eve"]], ids=" and ".join)
+async def test_an_earlier_slow_job_does_not_put_an_account_behind_others(
+    workers, slow, blame, greedy
+):
+    for client in ("ada", *greedy):
+        workers.lanes.slow_kinds[f"account {client}", f"{blame.folder} {blame.walk}"] = True
+    slow.hold("blame")
+    crowd = asyncio.gather(*(start(workers, blame, 2, client) for client in greedy))
+    await until(lambda: workers.lanes.long.load.running > len(greedy), every_s=0.05)
+    cheap = await workers.run(replace(blame, path="absent"), "ada")
+    assert cheap.status == 404
+    assert not crowd.done()
+    slow.release()
+    await crowd
+
+
 async def test_a_slow_job_starts_again_only_if_the_long_lane_overflows(workers, slow, blame):
     slow.hold("for-each-ref")
     crowd = start(workers, replace(blame, kind="refs"), 5)

@@ -73,3 +73,13 @@ async def test_the_number_of_waiting_requests_is_limited() -> None:
         isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)
     ] == [False] * 3 + [True] * 2
     await budget.reserve(1)
+
+
+@simulated
+async def test_a_body_that_is_shorter_than_its_request_frees_all_that_was_charged() -> None:
+    budget = Budget(MOST, 1)
+    with Share(budget, MOST, "ada") as share:
+        await share.charge(LARGE)
+        share.complete()
+        share.one_copy("same", bytes(LARGE - 100))
+    assert budget.held == 0
