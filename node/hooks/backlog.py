@@ -6,8 +6,8 @@ A repository is queued once, however often it is pushed to. After a failure, its
 receiver is considered down. The whole hook then pauses in the same way, and sends one event at a
 time.
 
-A mirror's update can succeed for all but a few refs. Its pause then ends with the next push, so
-that the other refs do not wait.
+A mirror's update, or a delivery in GitHub's format, can succeed for all but a few refs. Its pause
+then ends with the next push, so that the other refs do not wait.
 """
 
 from collections import deque
@@ -65,7 +65,7 @@ class Copy:
     """Whether the repository has moved to other nodes."""
 
 
-@dataclass(slots=True)
+@dataclass(slots=True, weakref_slot=True, eq=False)
 class Waiting:
     """A repository with undelivered events."""
 
@@ -135,7 +135,7 @@ class Backlog:
         """Records that some node has handled all events up to this version."""
         waiting = self.waiting.pop(repository, None)
         self.failures.pop(repository, None)
-        self._resting[repository] = now + PAUSE_S
+        self.rest(repository, now)
         if waiting is not None and waiting.version > version:
             self.waiting[repository] = Waiting(waiting.version, waiting.copy, now)
         if repository == self._troubled:
@@ -193,6 +193,16 @@ class Backlog:
         self.sending.add(turn[0])
         return turn
 
+    def left_events(self, repository: RepoId, version: int, pause: Failing | None) -> None:
+        """Records that the events of some refs still wait. A later version ends the pause."""
+        if waiting := self.waiting.get(repository):
+            waiting.failing = pause
+            waiting.paused_up_to = version
+
+    def rest(self, repository: RepoId, now: float) -> None:
+        """Begins the shortest pause between a repository's events."""
+        self._resting[repository] = now + PAUSE_S
+
     def accepted(self) -> None:
         self._failing = None
         self._away = False
@@ -209,6 +219,7 @@ class Backlog:
         """Records a failure that pauses only this repository."""
         if waiting := self.waiting.get(repository):
             waiting.failing = Failing(waiting.failing.first_at if waiting.failing else now, now)
+            waiting.paused_up_to = inf
         self.trouble = reason
         self._troubled = repository
 

@@ -4,14 +4,15 @@ event.
 Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
 
-import heapq
 import secrets
 from collections import Counter
+from collections.abc import Mapping
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
+from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -19,15 +20,15 @@ from node.access import hook_rights, rules
 from node.access.hooks import PREFIX, Hook, patterns_of, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
 from node.hooks import commits, github, signatures, slack
-from node.hooks.backlog import id_of
-from node.hooks.events import NAMES_MAX, EventHistory, Movement
+from node.hooks.backlog import Waiting, id_of
+from node.hooks.events import EventHistory, Movement
+from node.hooks.outbox import Outbox, RefEvent
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
-from node.protocol.model.ids import ZERO_OID, RepoId
+from node.protocol.model.ids import ZERO_OID, RefName, RepoId
 from node.protocol.model.metadata_refs import count_without_metadata
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import RefTable
@@ -37,7 +38,12 @@ from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
 WRITE_OUT_S = 10.0
-DELIVERED_MAX = 10_000
+TURN_EVENTS_MAX = 100
+"""The number of GitHub events after which a delivery gives up its slot."""
+WAITING_EVENTS_MAX = 250_000
+"""While a node's outboxes hold this many events, none grows beyond ``TURN_EVENTS_MAX``."""
+
+_NOTHING = Reception(204, "there was nothing to send")
 
 
 class AccessRecords(Protocol):
@@ -63,6 +69,14 @@ class DeliveryResult(NamedTuple):
     version: int
 
 
+class Unfinished(NamedTuple):
+    """A delivery in GitHub's format that has left events in the outbox."""
+
+    outbox: Outbox
+    receptions: Mapping[RefName, Reception]
+    """The responses to the events that were sent, in order."""
+
+
 class Superseded(Exception):
     """The event is obsolete, because its repository or its hook has been replaced."""
 
@@ -82,15 +96,15 @@ class Delivery:
         self.results = Counter({"ok": 0, "failed": 0})
         """Event counts by result, excluding test events."""
         self._config = env.config
+        self._clock = env.clock
         self._storage = storage
         self._cluster = cluster
         self._replicas = replicas
         self._access = access
         self._edges = edges
         self._reader = Reader(env, cluster)
-        self._delivered = BoundedDict[tuple[str, str], None](DELIVERED_MAX)
-        """Recently delivered GitHub events, by hook.
-        Prevents resending all refs of a push when only one ref needs a retry."""
+        self._outboxes = WeakKeyDictionary[Waiting, Outbox]()
+        """An outbox ends with its entry in the backlog, which is when the cursor advances."""
 
     @property
     def key_fingerprint(self) -> str:
@@ -128,8 +142,8 @@ class Delivery:
         )
 
     async def deliver(
-        self, name: str, hook: Hook, repository: RepoId, taken: int, version: int
-    ) -> DeliveryResult | None:
+        self, name: str, hook: Hook, repository: RepoId, taken: int, version: int, waiting: Waiting
+    ) -> DeliveryResult | Unfinished | None:
         """Sends the changes after version ``taken``, or since the hook's creation if it is 0.
         Returns ``None`` if none exist.
 
@@ -139,7 +153,7 @@ class Delivery:
         earlier or later one with the same name.
 
         Raises:
-            Superseded, NodeError: nothing was sent.
+            Superseded, NodeError: the delivery must be repeated.
         """
         if not hook.active:
             return DeliveryResult(Reception(204, "the hook is inactive"), version)
@@ -159,17 +173,21 @@ class Delivery:
             raise Superseded
         # The history may continue with voter changes after a deletion.
         end = version if register.exists else deleted_at
+        outbox = self._outboxes.get(waiting)
+        if outbox and (outbox.end < deleted_at or outbox.patterns != hook.refs):
+            outbox = None
         if listing and listing.last and register.exists:
-            since = max(start, deleted_at)
+            since = outbox.end if outbox else max(start, deleted_at)
             arrival = await past.arrival(since, register.position.version, is_foreign)
             if arrival > since:
                 start = arrival
+                outbox = None
         if start >= end:
             return None
 
-        moved = await past.movement(
-            start if taken or start >= deleted_at else 0, end, deleted_at, hook.refs
-        )
+        if not taken and start < deleted_at:
+            start = 0
+        moved = await past.movement(outbox.end if outbox else start, end, deleted_at, hook.refs)
         if not self._cluster.catalog.lists.is_live(repository):
             if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
                 # The pushes that are still waiting are sent if the repository leaves the trash.
@@ -180,26 +198,29 @@ class Delivery:
 
         if self._access.state.hook(name) != hook:
             raise Superseded
-        if not (moved.is_event or hook.refs):
+        if not (moved.is_event or hook.refs or outbox):
             return None
         if not self._may_read(hook, repository, 0 if register.exists else deleted_at):
             return None
+        if hook.format == "github" and register.exists:
+            outbox = outbox or Outbox(start, hook.refs)
+            self._outboxes[waiting] = outbox
+            await self._fill(outbox, past, moved, deleted_at)
+            return await self._send_each_ref(name, hook, register, outbox)
+        if hook.format == "github":  # this format cannot report a deletion
+            return DeliveryResult(_NOTHING, version)
         return await self._send_movement(name, hook, register, moved, version)
 
     async def _send_movement(
         self, name: str, hook: Hook, register: Register, moved: Movement, version: int
     ) -> DeliveryResult:
-        """Sends the changes up to ``version`` in the hook's format."""
+        """Sends the changes up to ``version`` as one event."""
         last_read = version - moved.changes_left_out
         if hook.format:
             moved.restored = 0  # only gitquorum's own format can tell a receiver to fetch
         if not replace(moved, changes_left_out=0).is_event and moved.exists:
             # The cursor advances, so that statuses and other refs are not read again.
-            return DeliveryResult(Reception(204, "there was nothing to send"), last_read)
-        if hook.format == "github":
-            # GitHub's format cannot report that changes were omitted, so a later event sends them.
-            reception = await self._send_each_ref(name, hook, register, moved)
-            return DeliveryResult(reception, last_read)
+            return DeliveryResult(_NOTHING, last_read)
 
         shown = self._cluster.catalog.lists.shown(register)
         url = self._config.client_url
@@ -267,64 +288,113 @@ class Delivery:
             raise ReadUnavailable("the current access rights are not known on this node")
         return ruling is Ruling.ALLOWED
 
+    async def _fill(
+        self, outbox: Outbox, past: EventHistory, moved: Movement, deleted_at: int
+    ) -> None:
+        """Adds ``moved`` and the changes that it has left out, as far as there is room."""
+        while self._has_room(outbox, moved):
+            outbox.add(moved)
+            if not moved.changes_left_out:
+                return
+            moved = await past.movement(outbox.end, moved.end, deleted_at, outbox.patterns)
+        if not outbox.events:
+            raise ReadUnavailable("too many webhook events are waiting on this node")
+
+    def _has_room(self, outbox: Outbox, moved: Movement) -> bool:
+        added = sum(ref not in outbox.events for ref in moved.refs)
+        if not added or len(outbox.events) + added <= TURN_EVENTS_MAX:
+            return True
+        waiting = sum(len(each.events) for each in self._outboxes.values())
+        return waiting + added <= WAITING_EVENTS_MAX
+
     async def _send_each_ref(
-        self, name: str, hook: Hook, register: Register, moved: Movement
-    ) -> Reception:
-        """Sends a GitHub event for each branch and tag, starting with the default branch.
-        Stops at the first failure."""
-        config = self._config
-        key = register.repository
-        head = register.head
-        refs = (
-            ref
-            for ref, (old, new) in moved.refs.items()
-            if old != new and ref.startswith(("refs/heads/", "refs/tags/"))
-        )
-        reception = Reception(204, "there was nothing to send")
-        has_tags = any(ref.startswith("refs/tags/") for ref in moved.refs)
+        self, name: str, hook: Hook, register: Register, outbox: Outbox
+    ) -> DeliveryResult | Unfinished:
+        """Sends the GitHub events that are due. To spare a failing receiver, the first retry that
+        fails is the last retry of this turn."""
+        due = outbox.due(register.head, self._clock.now(), TURN_EVENTS_MAX)
         branch_at = {}
-        if has_tags:
+        if any(event.ref.startswith("refs/tags/") for event in due):
             branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
 
-        for ref in heapq.nsmallest(NAMES_MAX, refs, key=lambda ref: (ref != head, ref)):
-            old, new = moved.refs[ref]
-            pusher, at_ms = moved.last[ref]
-            event = f"{key} {moved.start} {ref} {new} {at_ms}"
-            if (id_of(name, hook), event) in self._delivered:
+        receptions = {}
+        may_retry = True
+        for event in due:
+            if event.failing and not may_retry:
                 continue
-            replica = await self._replicas.get(key)
-            if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
-                raise ReadUnavailable(f"this node cannot write the files of {key} now")
-            base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
-            added = await commits.added(self._storage.store.reader, register.name, old, new, base)
-            replica = await self._replicas.get(key)
-            deleted = replica.register.deleted_at_version != register.deleted_at_version
-            if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
-                raise Superseded
-
-            access = self._access.state
-            shown = github.repository(
-                config, key, access.lists.shown(register), head, access, at_ms // 1000
-            )
-            tagged = None
-            if added.head and ref.startswith("refs/tags/"):
-                tagged = branch_at.get(added.head.oid)
-            push = github.push(
-                repository=shown,
-                sender=github.user(config, pusher),
-                ref=ref,
-                old=old,
-                new=new,
-                added=added,
-                base=base,
-                base_ref=tagged,
-            )
-            body = msgspec.json.encode(push)
-            reception = await self._send(name, hook, event, body)
-            if not reception.ok:
+            reception = await self._send_ref(name, hook, register, outbox.start, event, branch_at)
+            if reception is None:
+                continue
+            receptions[event.ref] = reception
+            if reception.ok:
+                del outbox.events[event.ref]
+                continue
+            if event.failing:
+                may_retry = False
+            event.refused(self._clock.now())
+            if reception.is_unavailable:
                 break
-            self._delivered[id_of(name, hook), event] = None
-        return reception
+        if outbox.events:
+            return Unfinished(outbox, receptions)
+        return DeliveryResult(next(reversed(receptions.values()), _NOTHING), outbox.end)
+
+    async def _send_ref(
+        self,
+        name: str,
+        hook: Hook,
+        register: Register,
+        start: int,
+        event: RefEvent,
+        branch_at: Mapping[str, RefName],
+    ) -> Reception | None:
+        """Returns ``None`` if the event is postponed."""
+        key = register.repository
+        body = await self._push_event(register, event, branch_at)
+        newest = (await self._replicas.get(key)).register
+        deleted = newest.deleted_at_version != register.deleted_at_version
+        if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
+            raise Superseded
+
+        # If the ref has moved again, another voter may have sent the newer value already.
+        # The event waits for that value only once, so that a busy ref is reported too.
+        tip = newest.refs[event.ref].oid if event.ref in newest.refs else ZERO_OID
+        event.postponed = tip != event.new and not event.postponed
+        if event.postponed:
+            return None
+        event_id = f"{key} {start} {event.ref} {event.new} {event.last.at_ms}"
+        return await self._send(name, hook, event_id, body)
+
+    async def _push_event(
+        self, register: Register, event: RefEvent, branch_at: Mapping[str, RefName]
+    ) -> bytes:
+        key = register.repository
+        head = register.head
+        ref = event.ref
+        replica = await self._replicas.get(key)
+        if not await replica.write_out(register.position.version, WRITE_OUT_S, patient=True):
+            raise ReadUnavailable(f"this node cannot write the files of {key} now")
+        base = register.refs[head].oid if ref != head and head in register.refs else ZERO_OID
+        reader = self._storage.store.reader
+        added = await commits.added(reader, register.name, event.before, event.new, base)
+
+        access = self._access.state
+        shown = github.repository(
+            self._config, key, access.lists.shown(register), head, access, event.last.at_ms // 1000
+        )
+        tagged = None
+        if added.head and ref.startswith("refs/tags/"):
+            tagged = branch_at.get(added.head.oid)
+        push = github.push(
+            repository=shown,
+            sender=github.user(self._config, event.last.pusher),
+            ref=ref,
+            old=event.before,
+            new=event.new,
+            added=added,
+            base=base,
+            base_ref=tagged,
+        )
+        return msgspec.json.encode(push)
 
     async def _send(self, name: str, hook: Hook, event: str, body: bytes) -> Reception:
         reception = await self._post(name, hook, "push", event, body)

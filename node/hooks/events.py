@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Sequence
 from dataclasses import dataclass, field
+from typing import NamedTuple
 
 import msgspec
 
@@ -27,6 +28,14 @@ DISORDER_MS = 600_000
 A large push or a slow clock can cause such disorder."""
 
 
+class RefPush(NamedTuple):
+    """One push to a ref."""
+
+    pusher: str
+    at_ms: int
+    old: Oid
+
+
 @dataclass(slots=True)
 class Movement:
     """How a repository changed from version ``start`` to version ``end``."""
@@ -42,8 +51,8 @@ class Movement:
     by: set[str] = field(default_factory=set)
     refs: dict[RefName, tuple[Oid, Oid]] = field(default_factory=dict)
     changes_left_out: int = 0
-    last: dict[RefName, tuple[str, int]] = field(default_factory=dict)
-    """For each ref, the account that last moved it and the time in milliseconds."""
+    last: dict[RefName, RefPush] = field(default_factory=dict)
+    """The last push to each ref."""
     previous: str = ""
     """The repository's name at ``start``, if it was renamed or undeleted."""
     trashed: bool = False
@@ -71,7 +80,6 @@ class Movement:
             if moves:
                 self.pushes += 1
             pusher = client_of(request.actor) or request.actor
-            pushed = (pusher, request.at_ms)
             if moves or request.label or change.kind is ChangeKind.DELETE:
                 self.by.add(pusher)
             if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
@@ -80,7 +88,7 @@ class Movement:
             for update in moves:
                 old, _ = self.refs.get(update.ref, (update.old, update.new))
                 self.refs[update.ref] = (old, update.new)
-                self.last[update.ref] = pushed
+                self.last[update.ref] = RefPush(pusher, request.at_ms, update.old)
 
     def _label(self, event: Event) -> None:
         """Applies a change's label, such as ``trashed``.

@@ -24,11 +24,12 @@ from node.access.hooks import Hook
 from node.access.mirrors import has_mirrors
 from node.access.terms import Term
 from node.catalog.restoration import held_back, holds_webhooks
+from node.common.fair_shares import FairShares
 from node.common.tasks import Tasks
 from node.hooks.backlog import Backlog, id_of
 from node.hooks.backlogs import Backlogs, hook_of, oldest_events
 from node.hooks.cursors import Cursors
-from node.hooks.delivery import AccessRecords, Delivery, Superseded
+from node.hooks.delivery import AccessRecords, Delivery, Superseded, Unfinished
 from node.hooks.exchange import Exchange
 from node.hooks.follower import Follower
 from node.hooks.mirrors.delivery import MirrorDelivery
@@ -38,7 +39,7 @@ from node.ports.errors import NodeError
 from node.ports.hooks import HookEdges, Reception
 from node.ports.mirrors import Cause, MirrorFailed
 from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, MirrorReport
-from node.protocol.model.ids import NodeId, RepoId
+from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.replica.parts import ClusterView, Environment, Storage
@@ -46,7 +47,7 @@ from node.replica.replicas import Replicas
 
 ROUND_S = 0.5
 AT_ONCE = 16
-"""The maximum number of concurrent deliveries."""
+"""The slots for deliveries. Each is charged to the hook's creator (``fair_shares.py``)."""
 FAILING_AT_ONCE = 8
 """Failing hooks have this lower limit, so hanging receivers cannot use every slot."""
 MIRRORS_AT_ONCE = 8
@@ -374,20 +375,23 @@ class Sender:
         return has_majority and preferred(repository, voters, (me, *alive)) == me
 
     def _start(self) -> None:
-        """Starts deliveries up to the limits, rotating among the hooks."""
+        """Starts deliveries up to the limits, rotating among the accounts and their hooks."""
         self._fill(AT_ONCE, FAILING_AT_ONCE, mirrors=False)
         self._fill(MIRRORS_AT_ONCE, FAILING_MIRRORS_AT_ONCE, mirrors=True)
 
     def _fill(self, slots: int, failing_slots: int, *, mirrors: bool) -> None:
         while True:
             sending = [each for each in self._sending if each.hook.is_mirror == mirrors]
-            if len(sending) >= slots:
-                return
-            room = sum(backlog.fails for backlog in sending) < failing_slots
-            for backlog in self._ready:
-                if backlog.hook.is_mirror != mirrors:
-                    continue
-                if (backlog.fails and not room) or self.paused(backlog.id):
+            pool = FairShares(slots, (each.hook.by for each in sending))
+            failing = FairShares(failing_slots, (each.hook.by for each in sending if each.fails))
+            admitted = [
+                each
+                for each in self._ready
+                if each.hook.is_mirror == mirrors and pool.admits(each.hook.by)
+            ]
+            for backlog in sorted(admitted, key=lambda each: pool.rank(each.hook.by)):
+                has_room = not backlog.fails or failing.admits(backlog.hook.by)
+                if not has_room or self.paused(backlog.id):
                     continue
                 turn = backlog.next_turn()
                 if turn:
@@ -438,28 +442,49 @@ class Sender:
         if backlog.hook.is_mirror:
             await self._update_mirror(backlog, cursor, version)
             return
+        waiting = backlog.waiting.get(repository)
+        if waiting is None:  # the repository has moved to other nodes
+            return
         result = await self.delivery.deliver(
-            backlog.name, backlog.hook, repository, cursor.taken, version
+            backlog.name, backlog.hook, repository, cursor.taken, version, waiting
         )
         if result is None:
             await self.exchange.merge([HookCursor(backlog.id, repository, cursor.taken, version)])
-            return
-        reception = result.reception
-        if reception.ok:
+        elif isinstance(result, Unfinished):
+            self._unfinished(backlog, repository, version, result)
+        elif result.reception.ok:
             backlog.accepted()
             await self.exchange.merge(
                 [HookCursor(backlog.id, repository, result.version, result.version)]
             )
         else:
-            if not backlog.trouble:
-                log.warning(
-                    "hook event not taken",
-                    hook=backlog.name,
-                    repository=repository,
-                    reason=reception.summary,
-                )
-            backlog.refused(repository, reception.summary, self._env.clock.now())
-            self._pauses.refused(backlog.id, reception, self._now_ms())
+            self._refused(backlog, repository, result.reception)
+
+    def _unfinished(
+        self, backlog: Backlog, repository: RepoId, version: int, result: Unfinished
+    ) -> None:
+        for ref, reception in result.receptions.items():
+            if not reception.ok:
+                self._refused(backlog, repository, reception, ref=ref)
+        if any(reception.ok for reception in result.receptions.values()):
+            backlog.accepted()
+        backlog.left_events(repository, version, result.outbox.pause)
+        if result.receptions:
+            backlog.rest(repository, self._env.clock.now())
+
+    def _refused(
+        self, backlog: Backlog, repository: RepoId, reception: Reception, **logged: RefName
+    ) -> None:
+        if not backlog.trouble:
+            log.warning(
+                "hook event not taken",
+                hook=backlog.name,
+                repository=repository,
+                reason=reception.summary,
+                **logged,
+            )
+        backlog.refused(repository, reception.summary, self._env.clock.now())
+        self._pauses.refused(backlog.id, reception, self._now_ms())
 
     async def _update_mirror(self, backlog: Backlog, cursor: HookCursor, version: int) -> None:
         repository = cursor.repository

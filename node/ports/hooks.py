@@ -30,6 +30,11 @@ class Reception:
     def ok(self) -> bool:
         return 200 <= self.status < 300
 
+    @property
+    def is_unavailable(self) -> bool:
+        """Whether a failure suggests that the receiver would not accept another event either."""
+        return self.status in (0, 410, 429, 502, 503, 504) or self.retry_after_s > 0
+
 
 class Receivers(Protocol):
     """The HTTP client that sends events to receivers."""

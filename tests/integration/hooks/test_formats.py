@@ -2,7 +2,6 @@
 The githubkit library checks the signatures and validates the bodies."""
 
 import json
-from itertools import pairwise
 
 import pytest
 from githubkit.webhooks import parse, verify
@@ -116,19 +115,17 @@ async def test_a_github_webhook_receives_each_ref_change_once_after_an_outage(mo
         world.receiver.status = lambda posted: 503
         for number in range(8):
             await world.move("bob/web", ["main", f"b{number}"])
-        await world.settle()
+        await world.settle(20)
         assert len(world.receiver.tried) > len(
             {each.headers["X-GitHub-Delivery"] for each in world.receiver.tried}
         )
         world.receiver.status = lambda posted: 200 if len(world.receiver.tried) % 2 else 503
         await world.settle(60)
         main = [each for each in bodies(world) if each["ref"] == "refs/heads/main"]
-        assert [each["ref"] for each in bodies(world) if each not in main] == [
+        assert sorted(each["ref"] for each in bodies(world) if each not in main) == [
             f"refs/heads/b{number}" for number in range(8)
         ]
-        assert all(one["after"] == following["before"] for one, following in pairwise(main))
-        assert len(main) == 3
-        assert main[-1]["after"] == oid(8)
+        assert [(each["before"], each["after"]) for each in main] == [(oid(0), oid(8))]
         assert main[-1]["pusher"]["name"] == "ada"
 
 

@@ -201,7 +201,7 @@ async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_pr
         for version in (pushed, pushed + 1):
             with pytest.raises(Superseded):
                 await world[A].runtime.hooks.delivery.deliver(
-                    "hook:ci", hook, "eve/web", 0, version
+                    "hook:ci", hook, "eve/web", 0, version, waiting=None
                 )  # type: ignore[arg-type]
         assert not any(posted.data["refs"] or posted.data["by"] for posted in world.receiver.tried)
 

@@ -8,7 +8,7 @@ Bob has a hook for a group's repositories that still belongs to him, as after an
 leaves the group. He keeps access to all but a few secret repositories, which also get pushes.
 Nothing may connect to the *trap*, a server missing from ``hook_targets``. Some redirects and an
 imported hook point to the trap, which is also set as the nodes' HTTP proxy. The receiver is down at
-the end of the run.
+the end of the run. Meanwhile ``ref_order.py`` checks a hook in GitHub's format.
 """
 
 import argparse
@@ -32,8 +32,10 @@ from node.hooks.receivers import ANSWER_S
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from tests.longruns.nemesis.standalone.ref_order import RefOrder
 from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.hooks import HttpReceiver, Posted
+from tests.support.farm import Client, optional_farm
 from tests.support.waiting import wait
 
 SECRET = [f"acme/secret-{number}" for number in range(3)]
@@ -142,6 +144,11 @@ class Run:
             "PATCH", "/access", patch | {name: {"grants": {"bob": "read"}} for name in self.names}
         )
 
+    def farm_client(self) -> Client:
+        self._ask("PATCH", "/access", {"builder": {"kind": "user", "admin": True}})
+        made = self._ask("POST", "/tokens", {"for": "builder", "name": "farm", "may": "all"})
+        return Client(lambda: [node.url for node in self._cluster.nodes], made["token"])
+
     def push(self, numbers: range) -> None:
         """Retries each push until a node acknowledges it.
         After every tenth push, also pushes to a secret repository."""
@@ -230,22 +237,24 @@ class Run:
 
 
 def run(options: argparse.Namespace) -> dict[str, Any]:
-    with HttpReceiver() as trap, HttpReceiver() as receiver:
+    with HttpReceiver() as trap, HttpReceiver() as receiver, HttpReceiver() as github:
         judge = Judge(options.seed, trap.url)
         receiver.answer = judge.answer
         os.environ |= {
-            "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url]),
+            "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url, github.url]),
             "http_proxy": trap.url,
             "no_proxy": "",
         }
         with lab(access="tokens") as cluster, ThreadPoolExecutor(CLIENTS) as pool:
             done = Run(cluster, judge, options)
             done.prepare(f"{receiver.url}/events", trap.url)
-            pushing = pool.map(
-                done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)]
-            )
-            done.disturb(receiver)
-            list(pushing)
+            order = RefOrder(cluster, github, options.seed)
+            with optional_farm(done.farm_client(), seed=options.seed), order.pushing():
+                pushing = pool.map(
+                    done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)]
+                )
+                done.disturb(receiver)
+                list(pushing)
             truth = done.truth()
             judge.well = True
             behind = sum(judge.highest[name] < version for name, (version, _) in truth.items())
@@ -260,6 +269,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
                     "all events",
                 )
             back_s = time.monotonic() - back_at
+            order.check_end()
             logs = [
                 path.read_text(errors="replace")
                 for node in cluster.nodes
@@ -284,7 +294,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         "events_that_overlapped": judge.repeated,
         "repositories_behind_at_return": behind,
         "all_current_after_s": round(back_s, 2),
-        "violations": judge.violations + wrong,
+        "github_events": dict(order.fates),
+        "violations": judge.violations + order.violations + wrong,
     }
 
 
