@@ -43,6 +43,10 @@ LATE_S = 1.0
 """A wait that ends this late, or a query that takes this long, shows a suspended or slow process
 rather than silence."""
 
+FAULTY_WAIT_S = 0.5
+"""A node whose network is faulty waits only this long for a version, so that the client can try
+another node. It is enough for a commit that is already on its way."""
+
 CATCH_UP_S = 60.0
 """How long a read replica may download changes to serve a read.
 Forwarding the read instead would transfer the same data."""
@@ -139,7 +143,10 @@ class _Read:
 
     @property
     def _left_s(self) -> float:
-        return max(0.0, self._timeout_s - self._waited_s)
+        timeout_s = self._timeout_s
+        if self._reader._peers.network_is_faulty:
+            timeout_s = min(timeout_s, FAULTY_WAIT_S)
+        return max(0.0, timeout_s - self._waited_s)
 
     async def _applied(self, version: int, *, ask_again: bool) -> bool:
         """Wait for ``version`` until the read times out, or until another query is due."""
@@ -235,6 +242,11 @@ class _Linearizable(_Read):
                 if recent_enough and wall.holds(asked, replica.applied_register.voters):
                     return replica.applied_register
             if not self._left_s:
+                if reader._peers.network_is_faulty:
+                    raise ReadUnavailable(
+                        f"this node's network is faulty, and it lacks version {wall.applied}; "
+                        "try again, or ask another node"
+                    )
                 reader.check(replica)  # the majority may have gone since it answered
                 if wall.doubtful:
                     doubt = "a change in doubt is not settled yet"

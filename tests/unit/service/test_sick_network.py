@@ -7,11 +7,12 @@ from itertools import pairwise
 import pytest
 
 from node.peers.outages import Patience
-from node.ports.errors import NodeError, PeerRefused
+from node.ports.errors import NodeError, PeerRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import PROBE_BYTES_MAX, Delegate, LinkProbe, LinkReport, Prepare
 from node.protocol.model.ids import NodeId
 from node.service.degradation import Cause
+from node.service.read.reads import Consistency
 from node.service.sick_network import REST_S, SickNetwork
 from tests.support.fakes.fakes import LATENCY_S
 from tests.support.in_process.runtime import NAME, A, B, C, cluster_with_repository, simulated
@@ -261,3 +262,17 @@ async def test_constant_signs_of_trouble_cost_only_rare_probes():
 def test_a_probe_cannot_ask_for_an_unbounded_answer():
     with pytest.raises(ValueError, match="a probe may ask for"):
         LinkProbe(answer_bytes=PROBE_BYTES_MAX + 1)
+
+
+@simulated
+async def test_a_sick_node_refuses_at_once_a_read_for_which_it_must_catch_up():
+    async with cluster_with_repository() as cluster:
+        drop_large_packets(cluster, around(cluster, C))
+        assert await ever_sick(cluster) == {C}
+        await cluster[C].service.reads.read(NAME, Consistency.LINEARIZABLE)
+
+        await push(cluster, A)
+        began_at = cluster[C].clock.now()
+        with pytest.raises(ReadUnavailable, match="network is faulty"):
+            await cluster[C].service.reads.read(NAME, Consistency.LINEARIZABLE)
+        assert cluster[C].clock.now() - began_at < 1
