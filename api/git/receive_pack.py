@@ -89,7 +89,7 @@ async def receive_pack(
     if exchange.claims_restore:
         bytes_max = RESTORED_BYTES_MAX
     pieces = exchange.body.pieces(bytes_max, "the pack", USE_IMPORT)
-    with Share(budget, config.push_commands_bytes_max) as share:
+    with Share(budget, config.push_commands_bytes_max, exchange.client) as share:
         async with aclosing(pieces):
             request, head = await read_commands(pieces, config.push_commands_bytes_max, share)
             if not request.commands:  # git's probe before a large push
@@ -112,7 +112,7 @@ async def answer_repeat(
 ) -> bool:
     """Answers a client that may no longer push, if its request repeats a committed push.
     Returns whether it did."""
-    with Share(budget, config.push_commands_bytes_max) as share:
+    with Share(budget, config.push_commands_bytes_max, exchange.client) as share:
         outcome = None
         bytes_max = config.push_commands_bytes_max + config.pack_bytes_max
         with suppress(*FAILURES):

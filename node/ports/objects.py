@@ -244,13 +244,14 @@ class ObjectStore(Protocol):
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
+        client: str = "",
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all
         of it. The remainder is streamed from ``rest`` in bounded memory, and exceptions from
         ``rest`` propagate. With ``urgent``, all free disk space may be used. If this node builds
         the pack from a stored repository, ``source_bytes`` is that repository's size, and the size
         and CPU limits for client pushes do not apply. The result is inline if the completed pack
-        and its index total at most ``inline_bytes_max`` bytes.
+        and its index total at most ``inline_bytes_max`` bytes. The slot is charged to ``client``.
 
         Raises:
             PackRefused: in git's own words; nothing is left behind.

@@ -75,9 +75,16 @@ class LargeFileService:
             waiting=UPLOADS_WAITING_MAX,
             wait_s=UPLOAD_WAIT_S,
             each="account",
+            charged=str,
         )
         self._spools = ConcurrencyLimiter(
-            "asset uploads", at_once=16, at_once_each=8, waiting=128, wait_s=20, each="account"
+            "asset uploads",
+            at_once=16,
+            at_once_each=8,
+            waiting=128,
+            wait_s=20,
+            each="account",
+            charged=str,
         )
 
     async def offer(

@@ -27,6 +27,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access.records import ACCESS_REPOSITORY
+from node.access.rules import client_of
 from node.maintenance.repair.read_repair import ReadRepair
 from node.ports.errors import (
     AccessRefused,
@@ -268,6 +269,7 @@ class Pushes:
             source_bytes=push.request.source_bytes,
             object_format=push.object_format,
             inline_bytes_max=inline_bytes_max(self._storage.journal.levels.current.active),
+            client=client_of(push.pusher.actor),
         )
 
     async def _write_out(self, push: _Push) -> None:

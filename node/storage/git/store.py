@@ -130,6 +130,7 @@ class DiskObjects:
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
+        client: str = "",
     ) -> ReceivedObjects:
         path = self.path(str(repository))
         intake = Intake(
@@ -141,6 +142,7 @@ class DiskObjects:
             write_out=write_out,
             source_bytes=source_bytes,
             inline_bytes_max=inline_bytes_max,
+            client=client,
         )
         return await intake.receive(head, rest, urgent=urgent)
 

@@ -542,6 +542,7 @@ class FakeObjects:
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
+        client: str = "",
     ) -> FakeQuarantine:
         """Receives a pack. Uses the tiny-pack size limit at all cluster levels, so that tests can
         make large packs cheaply."""

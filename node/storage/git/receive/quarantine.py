@@ -20,6 +20,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import IO
 
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
 from node.ports.objects import EMPTY_PACK, WriteOut
@@ -79,47 +80,35 @@ class IntakeTurns:
         self.limits = git.limits
         self.threads = git.threads
         self.spare_bytes = spare_bytes
-        self._small = asyncio.Semaphore(self.limits.pushes_max)
-        self._large = asyncio.Semaphore(self.limits.pushes_max)
-        self._waiting = {True: 0, False: 0}
-        """The number of waiting packs, keyed by whether they are small."""
-        self._running = 0
-        self._refused = 0
+        slots = self.limits.pushes_max
+        self._small = ConcurrencyLimiter.for_node("packs", at_once=slots, wait_s=TURN_WAIT_S)
+        self._large = ConcurrencyLimiter.for_node("packs", at_once=slots, wait_s=TURN_WAIT_S)
 
     @property
     def load(self) -> Load:
         """The combined load of small and large packs."""
-        waiting = sum(self._waiting.values())
-        slots = 2 * self.limits.pushes_max
-        return Load(self._running, waiting, slots, self._refused)
+        return Load(*map(sum, zip(self._small.load, self._large.load, strict=True)))
 
     @property
     def crowded(self) -> bool:
         """Whether a large pack is waiting for a slot."""
-        return self._waiting[False] > 0
+        return self._large.load.waiting > 0
 
     @asynccontextmanager
-    async def turn(self, *, small: bool) -> AsyncIterator[None]:
+    async def turn(self, client: str, *, small: bool) -> AsyncIterator[None]:
         """Holds a slot, or raises ``Busy``.
         Small packs have their own slots, so they never wait for a slow upload."""
-        turns = self._small if small else self._large
-        self._waiting[small] += 1
+        limiter = self._small if small else self._large
         try:
-            async with asyncio.timeout(TURN_WAIT_S if turns.locked() else None):
-                await turns.acquire()
-        except TimeoutError as error:
-            self._refused += 1
+            await limiter.acquire(ANY, client, waited_s=0.0)
+        except Busy as error:
             raise Busy(
                 f"server busy: {self.limits.pushes_max} packs are being indexed; try again later"
             ) from error
-        finally:
-            self._waiting[small] -= 1
-        self._running += 1
         try:
             yield
         finally:
-            self._running -= 1
-            turns.release()
+            limiter.release(ANY, client)
 
 
 class Intake:
@@ -135,7 +124,9 @@ class Intake:
         write_out: WriteOut,
         source_bytes: int,
         inline_bytes_max: int,
+        client: str,
     ) -> None:
+        self.client = client
         self.inline_bytes_max = inline_bytes_max
         self.shared = shared
         self.repository = repository
@@ -170,7 +161,7 @@ class Intake:
     async def _by_git(self, head: bytes, rest: AsyncIterator[bytes] | None) -> Indexed:
         await self.write_out()
         try:
-            async with self.shared.turn(small=rest is None):
+            async with self.shared.turn(self.client, small=rest is None):
                 if rest is None:
                     return await self._buffered(head)
                 return await self._streamed(head, rest)
@@ -316,7 +307,7 @@ class ReceivedObjects:
         if leads_to(self._parents, old, new):
             return True
         await self._intake.write_out()
-        async with self._shared.turn(small=True):
+        async with self._shared.turn(self._intake.client, small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
 
     async def run_pre_receive(
@@ -365,7 +356,7 @@ class ReceivedObjects:
             scratch.add_pack(source)
             return pointers.in_scratch_packs(scratch)
 
-        async with shared.turn(small=isinstance(source, InlinePack)):
+        async with shared.turn(self._intake.client, small=isinstance(source, InlinePack)):
             return await in_scratch(shared.git, shared.quarantine, self._format, 0, search)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
@@ -388,7 +379,7 @@ class ReceivedObjects:
         self._folder = folder
         indexed = None
         try:
-            async with shared.turn(small=not isinstance(source, Path)):
+            async with shared.turn(self._intake.client, small=not isinstance(source, Path)):
                 if tips:
                     work = partial(completed, source, self._repository, tips, refs, folder)
                     indexed = await in_scratch(shared.git, shared.quarantine, self._format, 0, work)

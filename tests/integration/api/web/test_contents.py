@@ -394,7 +394,7 @@ async def test_a_request_is_dequeued_when_its_client_disconnects(
 ) -> None:
     await here.create(WEB, {"a": "1"})
     limiter = here.workers[A].lanes.quick
-    async with limiter.turn("one"), limiter.turn("another"):
+    async with limiter.turn("one"), limiter.turn("another"), limiter.turn("reserve", "eve"):
         answer = await ask(you.app, "GET", f"/{WEB}", headers=BROWSER, then="hang up")
     assert not answer.complete, "it has waited until the node gave up"
     assert "a Work" in await you.reads(f"/{WEB}")
