@@ -193,11 +193,11 @@ class Backlog:
         self.sending.add(turn[0])
         return turn
 
-    def left_events(self, repository: RepoId, version: int, pause: Failing | None) -> None:
+    def left_events(self, repository: RepoId, paused_up_to: float, pause: Failing | None) -> None:
         """Records that the events of some refs still wait. A later version ends the pause."""
         if waiting := self.waiting.get(repository):
             waiting.failing = pause
-            waiting.paused_up_to = version
+            waiting.paused_up_to = paused_up_to
 
     def rest(self, repository: RepoId, now: float) -> None:
         """Begins the shortest pause between a repository's events."""

@@ -310,28 +310,24 @@ class Delivery:
     async def _send_each_ref(
         self, name: str, hook: Hook, register: Register, outbox: Outbox
     ) -> DeliveryResult | Unfinished:
-        """Sends the GitHub events that are due. To spare a failing receiver, the first retry that
-        fails is the last retry of this turn."""
+        """Sends the GitHub events that are due."""
         due = outbox.due(register.head, self._clock.now(), TURN_EVENTS_MAX)
         branch_at = {}
         if any(event.ref.startswith("refs/tags/") for event in due):
             branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
 
         receptions = {}
-        may_retry = True
         for event in due:
-            if event.failing and not may_retry:
+            if not outbox.is_due(event, self._clock.now()):
                 continue
             reception = await self._send_ref(name, hook, register, outbox.start, event, branch_at)
             if reception is None:
                 continue
             receptions[event.ref] = reception
             if reception.ok:
-                del outbox.events[event.ref]
+                outbox.accepted(event)
                 continue
-            if event.failing:
-                may_retry = False
-            event.refused(self._clock.now())
+            outbox.refused(event, reception, self._clock.now())
             if reception.is_unavailable:
                 break
         if outbox.events:

@@ -15,6 +15,7 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from functools import partial
+from math import inf
 
 import structlog
 from msgspec import structs
@@ -468,7 +469,8 @@ class Sender:
                 self._refused(backlog, repository, reception, ref=ref)
         if any(reception.ok for reception in result.receptions.values()):
             backlog.accepted()
-        backlog.left_events(repository, version, result.outbox.pause)
+        paused_up_to = inf if result.outbox.is_receiver_down else version
+        backlog.left_events(repository, paused_up_to, result.outbox.pause)
         if result.receptions:
             backlog.rest(repository, self._env.clock.now())
 

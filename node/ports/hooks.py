@@ -33,7 +33,8 @@ class Reception:
     @property
     def is_unavailable(self) -> bool:
         """Whether a failure suggests that the receiver would not accept another event either."""
-        return self.status in (0, 410, 429, 502, 503, 504) or self.retry_after_s > 0
+        is_misdirected = 300 <= self.status < 400 or self.status in (401, 404, 405, 410)
+        return is_misdirected or self.status in (0, 429, 502, 503, 504) or self.retry_after_s > 0
 
 
 class Receivers(Protocol):

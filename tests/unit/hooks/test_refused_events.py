@@ -187,3 +187,21 @@ async def test_adding_a_hook_under_a_taken_name_keeps_the_old_hook_and_its_event
         world.refused = {}
         await world.settle(3)
         assert [posted.url for posted in world.receiver.taken] == [URL]
+
+
+@pytest.mark.parametrize("status", [401, 503])
+@simulated
+async def test_pushes_do_not_end_the_pause_of_a_receiver_that_is_down(status, monkeypatch):
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_SHARE", 1000)
+    monkeypatch.setattr("node.hooks.backlog.PAUSE_S_MAX", 15)
+    async with GitHubCluster() as world:
+        world.receiver.status = lambda _: status
+        await world.put(1, MAIN, *ODD)
+        await world.settle(8)
+        for number in (2, 3, 4):
+            await world.put(number, MAIN, f"refs/tags/v{number}")
+            await world.settle(2)
+        assert len(world.receiver.tried) == 4
+        world.receiver.status = world.answer
+        await world.settle(10)
+        assert world.theirs == world.ours
