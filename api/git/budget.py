@@ -72,7 +72,7 @@ class Budget:
             f"too many large requests at this moment (they share {self._shares.size >> 20} MiB)"
         )
 
-    async def reserve(self, size: int, client: str = "") -> None:
+    async def reserve(self, size: int, client: str) -> None:
         """Reserves ``size`` bytes.
         Raises ``Busy`` at once if the queue is full, or after waiting for ``WAIT_S``."""
         waiter = _Waiter(client, size, asyncio.Event())
@@ -89,7 +89,7 @@ class Budget:
                 raise self._busy() from None
             raise
 
-    def release(self, size: int, client: str = "") -> None:
+    def release(self, size: int, client: str) -> None:
         self._shares.release(client, size)
         self._grant()
 
@@ -131,10 +131,9 @@ class Share:
     """One request's share of the budget.
     As a context manager, it releases the whole share on exit."""
 
-    def __init__(self, budget: Budget, bytes_max: int, client: str = "") -> None:
+    def __init__(self, budget: Budget, bytes_max: int, client: str) -> None:
         """``bytes_max`` is the request's maximum size."""
-        self.client = client
-        """Who is charged. It must not change after the first call of ``charge``."""
+        self._client = client
         self._budget = budget
         self._bytes_max = bytes_max
         self._size = 0
@@ -154,7 +153,7 @@ class Share:
         Reserves memory if the total exceeds ``SMALL_BYTES``. Raises ``Busy``."""
         self._size += size
         if self._size > SMALL_BYTES and not self._held:
-            await self._budget.reserve(self._bytes_max, self.client)
+            await self._budget.reserve(self._bytes_max, self._client)
             self._held = self._bytes_max
 
     def complete(self) -> None:
@@ -169,9 +168,9 @@ class Share:
         size = self._held
         self._held = 0
         self._key = key
-        return self._budget.keep(key, body, size, self.client)
+        return self._budget.keep(key, body, size, self._client)
 
     def _hold(self, size: int) -> None:
         if self._held > size:
-            self._budget.release(self._held - size, self.client)
+            self._budget.release(self._held - size, self._client)
             self._held = size

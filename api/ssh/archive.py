@@ -48,7 +48,7 @@ class _Conversion(NamedTuple):
 
 async def archive(call: Call) -> None:
     async with call.request("clone", kind="archive") as exchange:
-        with Share(call.ssh_context.budget, SMALL_BYTES) as share:
+        with Share(call.ssh_context.budget, SMALL_BYTES, exchange.client) as share:
             request = await call.channel.section(SMALL_BYTES, "the list of arguments", share)
         for line in packets(request):
             if isinstance(line, bytes) and not _ARGUMENT.fullmatch(line):

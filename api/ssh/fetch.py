@@ -33,9 +33,8 @@ async def fetch_v2(call: Call) -> None:
         await channel.write([advertise.upload_pack_v2(register)])
 
     while await channel.more(SILENT_S) and not channel.ends():
-        with Share(ssh_context.budget, bytes_max) as share:
-            async with call.request("clone") as exchange:
-                share.client = exchange.client
+        async with call.request("clone") as exchange:
+            with Share(ssh_context.budget, bytes_max, exchange.client) as share:
                 await _answer(
                     call, exchange, share, 2, await channel.section(bytes_max, _WHAT, share)
                 )
@@ -50,9 +49,10 @@ async def fetch_v0(call: Call) -> None:
         await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))
 
     if await channel.more(SILENT_S) and not channel.ends():
-        with Share(ssh_context.budget, ssh_context.config.fetch_request_bytes_max) as share:
-            async with call.request("clone") as exchange:
-                share.client = exchange.client
+        async with call.request("clone") as exchange:
+            with Share(
+                ssh_context.budget, ssh_context.config.fetch_request_bytes_max, exchange.client
+            ) as share:
                 await _answer(
                     call, exchange, share, 0, await negotiate(call, exchange, register, share)
                 )

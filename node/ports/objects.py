@@ -244,7 +244,7 @@ class ObjectStore(Protocol):
         source_bytes: int = 0,
         object_format: ObjectFormat = ObjectFormat.SHA1,
         inline_bytes_max: int = TINY_PACK_BYTES_MAX,
-        client: str = "",
+        client: str,
     ) -> Quarantine:
         """Runs git to index and check the pack of a push. ``head`` is the start of the pack, or all
         of it. The remainder is streamed from ``rest`` in bounded memory, and exceptions from

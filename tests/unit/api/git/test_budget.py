@@ -15,7 +15,7 @@ MOST = BYTES_MAX // 4
 @simulated
 async def test_an_exhausted_budget_blocks_only_large_requests() -> None:
     budget = Budget(MOST, 1)
-    with Share(budget, BYTES_MAX) as first, Share(budget, MOST) as second:
+    with Share(budget, BYTES_MAX, "") as first, Share(budget, MOST, "") as second:
         await first.charge(LARGE)
         await second.charge(SMALL_BYTES)
         began_at = asyncio.get_running_loop().time()
@@ -32,7 +32,7 @@ async def test_concurrent_requests_that_arrive_in_pieces_do_not_block_each_other
 
     async def request() -> None:
         nonlocal most_held
-        with Share(budget, MOST) as share:
+        with Share(budget, MOST, "") as share:
             for _ in range(4):
                 await share.charge(SMALL_BYTES)
                 most_held = max(most_held, budget.held)
@@ -53,8 +53,8 @@ async def test_identical_requests_share_one_buffer() -> None:
         share.complete()
         return share.one_copy("same", bytes(size))
 
-    with Share(budget, MOST) as second:
-        with Share(budget, MOST) as first:
+    with Share(budget, MOST, "") as second:
+        with Share(budget, MOST, "") as first:
             assert await gathered(first, LARGE) is await gathered(second, LARGE + 7)
         assert budget.held == LARGE
     assert budget.held == 0
@@ -65,14 +65,14 @@ async def test_the_number_of_waiting_requests_is_limited() -> None:
     """Otherwise a client could connect and disconnect repeatedly, and leave a 300 KB request in the
     queue each time."""
     budget = Budget(MOST, 3)
-    await budget.reserve(BYTES_MAX)
-    waiting = [asyncio.create_task(budget.reserve(1)) for _ in range(5)]
+    await budget.reserve(BYTES_MAX, "")
+    waiting = [asyncio.create_task(budget.reserve(1, "")) for _ in range(5)]
     await asyncio.sleep(1)
-    budget.release(BYTES_MAX)
+    budget.release(BYTES_MAX, "")
     assert [
         isinstance(end, Busy) for end in await asyncio.gather(*waiting, return_exceptions=True)
     ] == [False] * 3 + [True] * 2
-    await budget.reserve(1)
+    await budget.reserve(1, "")
 
 
 @simulated
