@@ -317,7 +317,7 @@ async def test_an_invalid_request_is_refused_with_a_problem_document(
         problem = json.loads(answer.body)
         assert problem["status"] == status, case
         assert problem["detail"], case
-        assert set(service.calls) <= {"check", "expect", "read"}, case
+        assert set(service.calls) <= {"check", "expect_push", "read"}, case
 
 
 @pytest.mark.parametrize("lonely", [False, True], ids=["others are slow", "no majority"])
