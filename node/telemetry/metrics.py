@@ -237,7 +237,12 @@ GROUPS: Mapping[str, tuple[Metric, ...]] = {
     "Limits": (
         gauge("gate_running", "Requests that are running.", gate=GATES),
         gauge("gate_waiting", "Requests that are queued.", gate=GATES),
-        gauge("gate_limit", "How many requests may run at once.", gate=GATES),
+        gauge(
+            "gate_limit",
+            "How many requests may run before others wait or are refused. "
+            "Clients with nothing running and slow reads can exceed it.",
+            gate=GATES,
+        ),
         counter(
             "gate_refused_total",
             "Requests that were refused because of the concurrency limit.",
