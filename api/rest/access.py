@@ -324,7 +324,12 @@ class AccessRoutes:
         A page may be empty."""
         about = None if account is None else check_owner(account)
         page = await self._service.access_log.page(
-            since, limit, fresh.consistency, fresh.at_least, Period.of(start, before)
+            since,
+            limit,
+            fresh.consistency,
+            fresh.at_least,
+            Period.of(start, before),
+            client=client_of(request.state.who.name),
         )
         if about and not since and fresh.consistency is Consistency.LINEARIZABLE:
             await self._service.access.try_refresh()  # the account may just have been renamed

@@ -12,7 +12,7 @@ from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from node.access import parts
 from node.access.records import keys_of, tokens_of
-from node.access.rules import Credential, Right
+from node.access.rules import Credential, Right, client_of
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.answers.access import CredentialUse, LastUsePage
@@ -58,7 +58,9 @@ class LastUseRoutes:
             **keys_of(record),
         }
         labels = sorted(label for label in held if label > after)
-        uses = await self._service.last_uses.of({label: held[label] for label in labels[:limit]})
+        uses = await self._service.last_uses.of(
+            {label: held[label] for label in labels[:limit]}, client_of(request.state.who.name)
+        )
         shown = [
             CredentialUse(
                 name=label,

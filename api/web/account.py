@@ -46,7 +46,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         held if manages else {name: held[name] for name in (current,) if name in held},
     )
     uses = await req.service.last_uses.of(
-        {**dict(tokens.rows), **keys_of(user if manages else None)}
+        {**dict(tokens.rows), **keys_of(user if manages else None)}, req.client
     )
     return req.page(
         "account.html",

@@ -170,7 +170,9 @@ class Credentials:
         if oid == ZERO_OID:
             return None
         wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
-        blobs = await self._old_records.blobs(register, dict.fromkeys(wanted, version))
+        blobs = await self._old_records.blobs(
+            register, dict.fromkeys(wanted, version), client="the outposts"
+        )
         if wanted - blobs.keys():
             raise _RecordLost
         return with_entries(decode(name_of(tag), blobs[oid]), touched, blobs)

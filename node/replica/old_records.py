@@ -6,6 +6,7 @@ from contextlib import aclosing, suppress
 
 from node.access.archive import Archives, Wanted, blobs_in
 from node.access.records import ACCESS_REPOSITORY
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.ports.errors import FileLost, FileRefused, ReadUnavailable
 from node.ports.stored import as_bytes
 from node.protocol.model.ids import Oid
@@ -15,16 +16,19 @@ from node.replica.replicas import Replicas
 from node.replica.transfer.file_copies import FileCopies
 
 READS_MAX = 2
-"""How many archives are in memory at once."""
+"""How many archives are in memory at once, apart from the reserve (``fair_shares.py``)."""
+READ_WAIT_S = 600.0
 
 
 class OldRecords:
     def __init__(self, replicas: Replicas, files: FileCopies) -> None:
         self._replicas = replicas
         self._files = files
-        self._turns = asyncio.Semaphore(READS_MAX)
+        self._turns = ConcurrencyLimiter.for_node(
+            "reads of old access records", at_once=READS_MAX, wait_s=READ_WAIT_S
+        )
 
-    async def blobs(self, register: Register, wanted: Wanted) -> dict[Oid, bytes]:
+    async def blobs(self, register: Register, wanted: Wanted, client: str) -> dict[Oid, bytes]:
         """Reads blobs of ``register`` or of earlier versions, and omits those that are lost.
         Raises ``ReadUnavailable`` if an archive is out of reach, or another ``NodeError``."""
         replica = await self._replicas.get(ACCESS_REPOSITORY.key)
@@ -36,7 +40,7 @@ class OldRecords:
         newest = replica.register
         archives = await asyncio.to_thread(Archives, newest.refs.resident)
         for name, oids in archives.holding(collected).items():
-            async with self._turns:
+            async with self._turns.turn(ANY, client):
                 content = await self._content(newest.files[name].file)
                 found |= await asyncio.to_thread(blobs_in, content, oids)
         return found

@@ -94,7 +94,7 @@ def _id(name: str, key: Key) -> int:
 async def _with_last_use(req: ApiRequest, keys: Mapping[str, Key]) -> list[Json]:
     """Omits ``last_used`` if no use is recorded.
     On GitHub, null means that the key was never used, which no node can know."""
-    uses = await req.service.last_uses.of(keys)
+    uses = await req.service.last_uses.of(keys, req.client)
     listed = []
     for name, key in keys.items():
         shown = _shown(req, name, key)

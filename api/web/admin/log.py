@@ -121,7 +121,7 @@ async def _search(
     until = req.number("until", 0, register.position.version) or register.position.version
     for count in range(READS_MAX):
         try:
-            page = await log.backward(register, until, wanted.period)
+            page = await log.backward(register, until, wanted.period, client=req.client)
         except HistorySkipped:
             if count:  # the next page explains the gap
                 break

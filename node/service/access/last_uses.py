@@ -19,8 +19,9 @@ from node.access.last_use import KEPT_DAYS, LastUse, combined, dated, identity_i
 from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.catalog.repository_edits import DAY_MS
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.peers.peers import Peers
-from node.ports.errors import ListUnreadable, StorageError, TransportError
+from node.ports.errors import Busy, ListUnreadable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.ports.uses import Coverage, UseFile
 from node.protocol.features import Feature
@@ -59,9 +60,13 @@ class LastUses:
         self._cluster_state = self._current_state()
         self._pruned_on = 0
         self._failing = False
-        self._querying = asyncio.Semaphore(QUERIES_MAX)
+        self._querying = ConcurrencyLimiter.for_node(
+            "queries for last uses", at_once=QUERIES_MAX, wait_s=QUERY_TIMEOUT_S
+        )
 
-    async def of(self, credentials: Mapping[Label, Token | Key]) -> dict[Label, LastUse]:
+    async def of(
+        self, credentials: Mapping[Label, Token | Key], client: str
+    ) -> dict[Label, LastUse]:
         """Returns the last use of up to ``CREDENTIALS_MAX`` credentials.
         The caller checks the right to see them."""
         if not credentials:
@@ -76,8 +81,8 @@ class LastUses:
                 reports[peer] = await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
 
         if self._allowed:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying:
+            with suppress(TimeoutError, Busy):
+                async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying.turn(ANY, client):
                     await asyncio.gather(*map(ask, others - self._peers.silent))
         found = combined(
             query.credentials, [await self.report(query), *map(reports.get, others)], self._today

@@ -74,6 +74,8 @@ class AccessLogReader:
         consistency: ReadConsistency,
         at_least: int = 0,
         period: Period = ALWAYS,
+        *,
+        client: str,
     ) -> AccessLogPage:
         """Returns the changes that ``AccessEdits`` made after version ``since`` of the access
         register, covering at most ``limit`` versions. They are filtered only by ``period``: the
@@ -100,7 +102,7 @@ class AccessLogReader:
             changes.append(entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         last = changes[-1].position.version if changes else register.position.version
-        records = await self._of_period(register, changes, period)
+        records = await self._of_period(register, changes, period, client)
         return AccessLogPage(
             records,
             last if last < spans[-1][-1] else None,
@@ -108,7 +110,7 @@ class AccessLogReader:
         )
 
     async def backward(
-        self, register: Register, until: int, period: Period = ALWAYS
+        self, register: Register, until: int, period: Period = ALWAYS, *, client: str
     ) -> AccessLogPage:
         """Like ``page``, but returns the last changes up to version ``until``, which must be in
         this node's history. The page's ``next`` is the ``until`` of the page before it.
@@ -139,7 +141,7 @@ class AccessLogReader:
             changes.insert(0, entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
         earlier = changes[0].base.version if changes else 0
-        records = await self._of_period(register, changes, period)
+        records = await self._of_period(register, changes, period, client)
         return AccessLogPage(
             records,
             earlier if earlier >= spans[0].start else None,
@@ -210,17 +212,17 @@ class AccessLogReader:
         return list(filter(None, warnings))
 
     async def _of_period(
-        self, register: Register, changes: Sequence[Change], period: Period
+        self, register: Register, changes: Sequence[Change], period: Period, client: str
     ) -> Sequence[RecordChange]:
         then = [each for each in changes if any(it.at_ms in period for it in each.requests)]
-        records = await self._with_records(register, then) if then else ()
+        records = await self._with_records(register, then, client) if then else ()
         return tuple(each for each in records if each.at_ms in period)
 
     async def _with_records(
-        self, register: Register, changes: Sequence[Change]
+        self, register: Register, changes: Sequence[Change], client: str
     ) -> Sequence[RecordChange]:
         wanted = {oid: change.position.version for change in changes for oid in blobs_of(change)}
-        blobs = await self._old_records.blobs(register, wanted)
+        blobs = await self._old_records.blobs(register, wanted, client)
         large = sum(map(len, blobs.values())) > INLINE_BYTES_MAX
         return (
             await asyncio.to_thread(_decoded, changes, blobs) if large else _decoded(changes, blobs)

@@ -16,6 +16,7 @@ import structlog
 
 from node.access.records import LOST_FILES_MAX
 from node.common.bounded_dict import LruCache
+from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.packing import Repacker
@@ -28,6 +29,8 @@ from node.service.read.contents import RepositoryContents
 
 SEARCHES_MAX = 2
 SEARCHES_WAITING_MAX = 64
+"""Owners without a search may fill the queue to twice this length."""
+SEARCH_WAIT_S = 3600.0
 REPOSITORIES_MAX = 20_000
 """The maximum number of cached search results."""
 NAMES_MAX = 500_000
@@ -81,7 +84,9 @@ class MissingFiles:
         self._access = access
         self._results = LruCache[RepoId, _Search](NAMES_MAX)
         self._running: dict[RepoId, asyncio.Task[bool]] = {}
-        self._turns = asyncio.Semaphore(SEARCHES_MAX)
+        self._turns = ConcurrencyLimiter.for_node(
+            "searches for missing files", at_once=SEARCHES_MAX, wait_s=SEARCH_WAIT_S
+        )
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -134,17 +139,19 @@ class MissingFiles:
 
     def _start(self, register: Register, repacker: Repacker) -> asyncio.Task[bool] | None:
         repository = register.repository
-        if (
-            repository not in self._running
-            and len(self._running) < SEARCHES_MAX + SEARCHES_WAITING_MAX
-        ):
+        if repository not in self._running and self._has_room(owner_in(repository)):
             self._running[repository] = self._tasks.spawn(self._search(register, repacker))
         return self._running.get(repository)
+
+    def _has_room(self, owner: str) -> bool:
+        has_search = owner in map(owner_in, self._running)
+        waiting_max = SEARCHES_WAITING_MAX if has_search else 2 * SEARCHES_WAITING_MAX
+        return len(self._running) < SEARCHES_MAX + waiting_max
 
     async def _search(self, register: Register, repacker: Repacker) -> bool:
         """Searches the packs that are new since the last search. Returns whether it succeeded."""
         try:
-            async with self._turns:
+            async with self._turns.turn(ANY, owner_in(register.repository)):
                 known = self._known(register)
                 packs = [
                     each.pack

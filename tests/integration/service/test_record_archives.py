@@ -60,7 +60,7 @@ async def newest(box):
 
 
 async def access_log(box):
-    page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE)
+    page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE, client="ada")
     assert page.next is None
     return page.changes
 
@@ -122,7 +122,7 @@ async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_pa
         for path in tmp_path.glob(f"*/{FOLDER}/??/*"):
             path.unlink()
 
-        page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE)
+        page = await box.service.access_log.page(0, 128, Consistency.LINEARIZABLE, client="ada")
         assert page.notes == (LOST_RECORDS,)
         assert "are lost" in (await credentials.of(admission)).flaw
 

@@ -60,7 +60,7 @@ async def use(cluster, node, secret="ada-read"):
 
 async def shown(cluster, name="read"):
     service = cluster[A].service
-    return (await service.last_uses.of(service.access.state.user("ada").tokens))[name]
+    return (await service.last_uses.of(service.access.state.user("ada").tokens, "ada"))[name]
 
 
 async def days_pass(cluster, days):

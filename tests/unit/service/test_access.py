@@ -325,14 +325,16 @@ async def test_a_node_trusts_only_the_issuers_in_its_configuration() -> None:
 async def test_the_access_log_shows_each_record_before_and_after_a_change() -> None:
     async with closed() as cluster:
         assert (
-            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)
+            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE, client="ada")
         ).changes == ()
         await edit(cluster, {"bob": {"kind": "user"}})
         await edit(cluster, {"bob": {"admin": True}}, B, Credential(operator=B))
         pages = []
         since = 0
         while since is not None:
-            page = await cluster[C].service.access_log.page(since, 1, Consistency.LINEARIZABLE)
+            page = await cluster[C].service.access_log.page(
+                since, 1, Consistency.LINEARIZABLE, client="ada"
+            )
             pages.append(page.changes)
             since = page.next
         assert len(pages) == 3, "one of them is the creation of the register"
@@ -700,7 +702,7 @@ async def test_records_not_yet_written_because_of_a_full_disk_are_not_treated_as
         await cluster.settle(3)
         assert not cluster[C].service.access.state.unreadable
         with pytest.raises(ReadUnavailable):
-            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE)
+            await cluster[C].service.access_log.page(0, 10, Consistency.LINEARIZABLE, client="ada")
         cluster[C].store.failures.clear()
         await cluster.settle(10)
         assert await answer(cluster, C, "ada-all") is Ruling.ALLOWED

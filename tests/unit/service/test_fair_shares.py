@@ -3,6 +3,8 @@
 import asyncio
 from contextlib import asynccontextmanager
 from random import Random
+from types import SimpleNamespace
+from unittest.mock import AsyncMock, MagicMock
 
 import pytest
 
@@ -12,9 +14,12 @@ from node.common.fair_shares import FairShares
 from node.common.platform.capacity import Capacity
 from node.common.tasks import cancel_all
 from node.hooks import sender
+from node.replica import old_records
+from node.service.access import last_uses
+from node.service.lfs import missing
 from node.service.read.shared_fetches import Turns
 from node.workers.lanes import Lanes
-from tests.support.fakes.fakes import LoopClock
+from tests.support.fakes.fakes import FakeObjects, LoopClock
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import simulated
 from tests.support.in_process.site import site
@@ -66,6 +71,9 @@ POOLS = {
     ("reads", "repository"): [in_one_repository, in_many_repositories],
     ("packs", "repository"): [in_one_repository],
     ("pushes judged by pre_receive", "repository"): [in_one_repository],
+    ("searches for missing files", "repository"): [in_one_repository],
+    ("reads of old access records", "repository"): [in_one_repository],
+    ("queries for last uses", "repository"): [in_one_repository],
     ("forks", "repository"): [in_many_repositories],
     ("sweep previews", "repository"): [by_owner],
     ("reads of statuses and releases", "repository"): [by_owner],
@@ -89,20 +97,20 @@ POOLS = {
 
 @pytest.mark.slow
 async def test_every_limiter_of_a_node_lets_another_account_in(tmp_path, monkeypatch):
-    limiters = {}
+    limiters = []
     construct = ConcurrencyLimiter.__init__
 
     def record(limiter, what, **limits):
         construct(limiter, what, **limits)
-        limiters[what, limits.get("each", "repository")] = limits
+        limiters.append(((what, limits.get("each", "repository")), limits))
 
     with monkeypatch.context() as patch:
         patch.setattr(ConcurrencyLimiter, "__init__", record)
         Lanes.for_rest(Capacity())
         async with site(tmp_path):
-            assert limiters.keys() == POOLS.keys()
+            assert dict(limiters).keys() == POOLS.keys()
 
-    for (what, each), limits in limiters.items():
+    for (what, each), limits in limiters:
         for use in POOLS[what, each]:
             is_spread = use in (in_many_repositories, by_owner)
             slots = limits["at_once" if is_spread else "at_once_each"]
@@ -151,6 +159,101 @@ async def test_the_memory_for_large_requests_lets_another_account_in():
 
     assert await slots_of_greedy(turn, 8) == 4
     assert budget.held == 0
+
+
+@simulated
+async def test_the_repository_tokens_of_one_owner_leave_the_reserve_to_others():
+    turns = Turns(4, LoopClock())
+    budget = Budget(BYTES_MAX // 4, waiting_max=8)
+    limiter = ConcurrencyLimiter.for_node("packs", at_once=4, wait_s=1)
+
+    @asynccontextmanager
+    async def memory(client):
+        with Share(budget, BYTES_MAX // 4, client) as share:
+            await share.charge(2 * SMALL_BYTES)
+            yield
+
+    def with_tokens(turn):
+        return lambda owner, number: turn(f"{owner}/r{number % 2}/token{number}")
+
+    for turn in (
+        memory,
+        lambda each: turns.turn(Answer(each)),
+        lambda each: limiter.turn("", each),
+    ):
+        assert await slots_of_greedy(with_tokens(turn), 8) == 4
+
+
+@simulated
+async def test_a_full_queue_of_searches_for_missing_files_lets_another_owner_in():
+    searched = []
+
+    async def stall(name, packs):
+        searched.append(name)
+        await asyncio.Event().wait()
+
+    storage = SimpleNamespace(store=SimpleNamespace(repacker=SimpleNamespace(named_in=stall)))
+    files = missing.MissingFiles(storage, AsyncMock(), MagicMock())
+    packs = {1: MagicMock()}
+    greedy = [f"bob/r{number}" for number in range(missing.SEARCHES_WAITING_MAX + 5)]
+    for name in (*greedy, "ada/web"):
+        await files.of(MagicMock(repository=name, marked_packs=(), packs=packs), wait_s=1)
+        if name == greedy[-1]:
+            assert len(searched) == missing.SEARCHES_MAX
+    await files.close()
+    assert len(searched) == missing.SEARCHES_MAX + 1
+
+
+@simulated
+async def test_stalled_reads_of_old_access_records_let_another_account_in(monkeypatch):
+    async def stall(file):
+        await asyncio.Event().wait()
+
+    archives = SimpleNamespace(holding=lambda wanted: {"archive": wanted})
+    monkeypatch.setattr(old_records, "Archives", lambda refs: archives)
+    replica = MagicMock(read_blobs=AsyncMock(return_value={}))
+    records = old_records.OldRecords(SimpleNamespace(get=AsyncMock(return_value=replica)), None)
+    records._content = AsyncMock(side_effect=stall)
+    clients = [*["bob"] * (old_records.READS_MAX + 2), "ada"]
+    reads = [asyncio.create_task(records.blobs(None, {"oid": 1}, each)) for each in clients]
+    await asyncio.sleep(1)
+    assert records._content.await_count == old_records.READS_MAX + 1
+    await cancel_all(reads)
+
+
+@simulated
+async def test_stalled_queries_for_last_uses_let_another_account_in():
+    async with HookCluster() as world:
+        uses = world.service.last_uses
+        tokens = world.service.access.state.user("ada").tokens
+        for _ in range(last_uses.QUERIES_MAX):
+            uses._querying.enter("", "bob")
+        queries = {name: asyncio.create_task(uses.of(tokens, name)) for name in ("bob", "ada")}
+        done, _ = await asyncio.wait(queries.values(), timeout=last_uses.QUERY_TIMEOUT_S / 2)
+        assert done == {queries["ada"]}
+        assert await queries["bob"]
+
+
+@simulated
+async def test_a_push_charges_its_pack_and_its_write_to_the_pusher(monkeypatch):
+    charged = set()
+    receive = FakeObjects.receive
+    enter = ConcurrencyLimiter.enter
+
+    def record_pack(*arguments, client, **options):
+        charged.add(("packs", client))
+        return receive(*arguments, client=client, **options)
+
+    def record_turn(limiter, key, client):
+        charged.add((limiter._what, client))
+        enter(limiter, key, client)
+
+    async with HookCluster() as world:
+        await world.make("bob/web")
+        monkeypatch.setattr(FakeObjects, "receive", record_pack)
+        monkeypatch.setattr(ConcurrencyLimiter, "enter", record_turn)
+        await world.move("bob/web", by=BOB)
+    assert charged >= {("packs", "bob"), ("writes", "bob")}
 
 
 async def _two_repositories_with_one_sender(world):

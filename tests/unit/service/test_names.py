@@ -130,7 +130,7 @@ async def test_settings_follow_a_repository_to_its_new_name():
         for outsider in (stranger, deployer):
             with pytest.raises(AccessRefused):
                 await outsider.main(WEB)
-        log = await client.service.access_log.page(0, 100, Consistency.LINEARIZABLE)
+        log = await client.service.access_log.page(0, 100, Consistency.LINEARIZABLE, client="ada")
         assert {each.name for each in log.changes} == {WEB, SITE}
 
 

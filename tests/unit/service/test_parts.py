@@ -173,7 +173,9 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
         changes = []
         since = 0
         while since is not None:
-            page = await world.service.access_log.page(since, 100, Consistency.LINEARIZABLE)
+            page = await world.service.access_log.page(
+                since, 100, Consistency.LINEARIZABLE, client="ada"
+            )
             changes = [*changes, *page.changes]
             since = page.next
         *_, edit, drop = changes
@@ -206,5 +208,7 @@ async def test_the_log_of_an_account_shows_that_it_lost_a_grant_together_with_a_
         await world.service.names.rename(
             await resolved(world, WEB), RepositoryName.parse("ada/web"), by=ADA
         )
-        page = await world.service.access_log.page(since, 100, Consistency.LINEARIZABLE)
+        page = await world.service.access_log.page(
+            since, 100, Consistency.LINEARIZABLE, client="ada"
+        )
         assert [each.name for each in page.changes if concerns(each, "p1")] == [WEB]

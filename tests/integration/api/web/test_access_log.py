@@ -115,7 +115,7 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(
     for name in ("early", "skipped", "late"):
         await here.edit({name: {"kind": "user"}})
     register = await here.service.reads.read(ACCESS_REPOSITORY, Consistency.LOCAL)
-    changes = (await reader.backward(register, register.position.version)).changes
+    changes = (await reader.backward(register, register.position.version, client="ada")).changes
     for each in changes:
         before, after = [
             await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)

@@ -167,7 +167,9 @@ async def test_a_first_sign_in_creates_an_account_unless_the_name_is_taken(tmp_p
             await browser.sign_in(sub="new", preferred_username=name, groups=["Staff"])
             assert await browser.account() == "carol"
             assert it.roles("carol") == {"acme": "read"}
-        page = await it.here.service.access_log.page(0, 100, Consistency.LINEARIZABLE, 0)
+        page = await it.here.service.access_log.page(
+            0, 100, Consistency.LINEARIZABLE, 0, client="ada"
+        )
         last = page.changes[-1]
         assert last.name in ("carol", "acme")
         assert last.actor == "operator/sign-in-corp"
