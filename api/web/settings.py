@@ -68,7 +68,9 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         mirrors=push_mirrors[:ROWS_MAX],
         grants=paging.entries(req, "grants", state.repository(key).grants),
         tokens=tokens,
-        uses=await req.service.last_uses.of({**dict(tokens.rows), **state.repository(key).keys}),
+        uses=await req.service.last_uses.of(
+            {**dict(tokens.rows), **state.repository(key).keys}, req.client
+        ),
         MAY=account.MAY,
         trash_days=_trash_days(req),
         readers=_READERS,

@@ -125,7 +125,9 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             values["logins"].append((issuer, subject, links.further_label(issuer, subject)))
         tokens = paging.entries(req, "tokens", record.tokens)
         values["tokens"] = tokens
-        values["uses"] = await req.service.last_uses.of({**dict(tokens.rows), **record.keys})
+        values["uses"] = await req.service.last_uses.of(
+            {**dict(tokens.rows), **record.keys}, req.client
+        )
     else:
         issuers = {
             issuer
