@@ -210,7 +210,7 @@ async def test_stalled_reads_of_old_access_records_let_another_account_in(monkey
         await asyncio.Event().wait()
 
     archives = SimpleNamespace(holding=lambda wanted: {"archive": wanted})
-    monkeypatch.setattr(old_records, "Archives", lambda refs: archives)
+    monkeypatch.setattr(asyncio, "to_thread", AsyncMock(return_value=archives))
     replica = MagicMock(read_blobs=AsyncMock(return_value={}))
     records = old_records.OldRecords(SimpleNamespace(get=AsyncMock(return_value=replica)), None)
     records._content = AsyncMock(side_effect=stall)
