@@ -76,7 +76,7 @@ MIRROR_BODY = {
             "maxLength": URL_LENGTH_MAX,
             "description": (
                 "Its origin has to be in mirror_targets. In its path, {owner} and {name} stand for "
-                "the parts of each repository's name."
+                "the parts of each repository's name. It may have a user name, but no password."
             ),
         },
         "repos": HOOK_PROPERTIES["repos"],
@@ -150,6 +150,7 @@ class MirrorRoutes:
             edited,
             body=OVERWRITE_BODY,
         )
+        add("POST", f"{one}/retry", self.retry, "retryMirror", changed)
         add("POST", f"{one}/resume", self.resume, "resumeMirror", changed)
 
     async def index(
@@ -200,6 +201,10 @@ class MirrorRoutes:
         wish = await read_json(request, _OverwriteBody, self._config)
         outcome = await self._service.mirrors.overwrite(by(request), mirror, wish.conflicts)
         return changed_answer(outcome)
+
+    async def retry(self, request: Request, mirror: MirrorPath) -> Response:
+        """Make a push mirror try at once whatever has failed. A paused mirror stays paused."""
+        return changed_answer(await self._service.mirrors.retry(by(request), mirror))
 
     async def resume(self, request: Request, mirror: MirrorPath) -> Response:
         """Resume a push mirror after a restore or a rollback. It overwrites nothing that only

@@ -1,10 +1,23 @@
 """The forms for push mirrors on a repository's settings page."""
 
+from collections.abc import Sequence
+from dataclasses import replace
+
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.hooks import hook_name
 from node.access.protect import full_pattern
+from node.access.ref_patterns import unmatched
+from node.common.tasks import offloaded
+from node.service.admin.mirror_states import MirrorState
+
+
+async def with_unmatched(req: PageRequest, states: Sequence[MirrorState]) -> list[MirrorState]:
+    refs = req.register.refs
+    return await offloaded(
+        refs, lambda: [replace(each, unmatched=unmatched(each.hook.refs, refs)) for each in states]
+    )
 
 
 async def _add(req: PageRequest, fields: Fields) -> None:
@@ -46,6 +59,10 @@ async def _overwrite(req: PageRequest, fields: Fields) -> None:
     forms.check(req, await req.service.mirrors.overwrite(req.by, name, ids))
 
 
+async def _retry(req: PageRequest, fields: Fields) -> None:
+    forms.check(req, await req.service.mirrors.retry(req.by, _name_in(fields)))
+
+
 async def _resume(req: PageRequest, fields: Fields) -> None:
     name = _name_in(fields)
     message = (
@@ -76,6 +93,7 @@ CHANGES: dict[str, forms.Change] = {
     "mirror": _add,
     "mirror-token": _set_token,
     "mirror-overwrite": _overwrite,
+    "mirror-retry": _retry,
     "mirror-resume": _resume,
     "mirror-remove": _remove,
 }

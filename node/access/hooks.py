@@ -13,6 +13,7 @@ host. The URL's path may be a secret, so error messages never include the path.
 
 import re
 from typing import Annotated, Literal, NewType
+from urllib.parse import unquote
 
 import msgspec
 
@@ -39,6 +40,8 @@ IMPORTED_MAX = 500
 Earlier releases allowed this many hooks in all."""
 SECRET_BYTES_MAX = 1024
 OVERWRITES_MAX = 500
+RETRY_PREFIX = "0" * 10
+"""Begins the entry of ``Hook.overwrite`` that stands for an admin's last request to retry."""
 
 OWNER = "{owner}"
 NAME = "{name}"
@@ -50,6 +53,7 @@ _URL = re.compile(
     r"(?::(?P<port>[1-9][0-9]{0,4}))?"
     r"(?P<path>/(?:[A-Za-z0-9._~!$&'()*+,;=:@/?-]|%[0-9A-Fa-f]{2})*)?"
 )
+_USER = re.compile(r"\A(https?://)((?:[A-Za-z0-9._~+-]|%[0-9A-Fa-f]{2}){1,256})@")
 _PORTS = {"http": "80", "https": "443"}
 
 
@@ -178,11 +182,17 @@ class Hook(
         return self.url if self.is_mirror else self.target
 
     @property
+    def user(self) -> str:
+        """The user name in a mirror's URL, or an empty string."""
+        return split_user(self.url)[1]
+
+    @property
     def _plain_url(self) -> str:
         """Replaces a mirror's placeholders with text that is valid in a path, but not in a host."""
         if not self.is_mirror:
             return self.url
-        return self.url.replace(OWNER, "%2A").replace(NAME, "%2A")
+        url, _ = split_user(self.url)
+        return url.replace(OWNER, "%2A").replace(NAME, "%2A")
 
 
 def hook_name(text: str) -> HookName:
@@ -202,6 +212,12 @@ def split_url(url: str) -> tuple[str, str]:
         )
     port = "" if found["port"] in (None, _PORTS[found["scheme"]]) else f":{found['port']}"
     return f"{found['scheme']}://{found['host'].lower()}{port}", found["path"] or "/"
+
+
+def split_user(url: str) -> tuple[str, str]:
+    """Returns a mirror's URL without its user name, and that name."""
+    found = _USER.match(url)
+    return (found[1] + url[found.end() :], unquote(found[2])) if found else (url, "")
 
 
 def check_pattern(pattern: str) -> str:

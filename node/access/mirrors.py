@@ -8,7 +8,7 @@ past or from another cluster is paused, without any step that could be forgotten
 import re
 from collections.abc import Sequence
 
-from node.access.hooks import ALL, NAME, OWNER, Hook
+from node.access.hooks import ALL, NAME, OWNER, Hook, split_user
 from node.access.records import RecordRefused
 from node.access.state import AccessState
 from node.access.terms import Term
@@ -20,6 +20,8 @@ GENERATION = "mirror-generation"
 
 TOKEN_BYTES_MAX = 1024
 _TOKEN = re.compile(r"[!-~]+")
+_TOKEN_PREFIXES = ("ghp_", "gho_", "ghs_", "ghu_", "github_pat_", "glpat-")
+"""Many guides put the tokens of GitHub and GitLab in place of the user name."""
 
 
 def has_mirrors(access: AccessState) -> bool:
@@ -36,9 +38,26 @@ def arming(cluster_id: str, lists: Lists, since: int) -> str:
 
 
 def url_for(mirror: Hook, name: str) -> str:
-    """Returns the URL to which the repository with this name is pushed."""
+    """Returns the URL to which the repository with this name is pushed, without a user name."""
     owner, _, short = name.partition("/")
-    return mirror.url.replace(OWNER, owner).replace(NAME, short)
+    url, _ = split_user(mirror.url)
+    return url.replace(OWNER, owner).replace(NAME, short)
+
+
+def check_address(url: str, token: str = "") -> None:
+    """Raises ``RecordRefused`` unless the URL is for HTTP and has no secret, without quoting it."""
+    if not url.lower().startswith(("https://", "http://")):
+        raise RecordRefused(
+            "a mirror pushes only over HTTPS, and not over SSH: use the repository's HTTPS URL, "
+            "such as https://github.com/acme/web.git"
+        )
+    plain, user = split_user(url)
+    is_token = bool(user) and (user == token or user.startswith(_TOKEN_PREFIXES))
+    if is_token or ":" in user or "@" in plain.split("/")[2]:
+        raise RecordRefused(
+            "a mirror's URL may have a user name, but no password or token, because the URL is "
+            "shown: give the token separately, and write an @ in the name as %40"
+        )
 
 
 def check_url(url: str, repos: Sequence[str]) -> None:

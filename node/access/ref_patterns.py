@@ -9,7 +9,7 @@ Nodes below cluster level 3 support only *plain* patterns: a ref, or a prefix fo
 """
 
 import re
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import lru_cache
 
 from node.protocol.model.names import NameRefused, check_writable_ref
@@ -50,6 +50,11 @@ def lookup(values: Mapping[str, str]) -> Callable[[str], str]:
         )
 
     return value_of
+
+
+def unmatched(patterns: Sequence[str], refs: Collection[str]) -> list[str]:
+    """Returns the patterns that match none of the refs."""
+    return [each for each in patterns if not any(map(lookup({each: each}), refs))]
 
 
 def is_plain(pattern: str) -> bool:

@@ -5,7 +5,7 @@ from collections import defaultdict
 from node.answers.mirrors import MirrorProblemShown, MirrorShown
 from node.checks.check import Check
 from node.common.text.printable import printable
-from node.common.text.wording import counted, some
+from node.common.text.wording import counted, duration, some
 from node.ports.mirrors import Cause
 
 LIST_COMMAND = "gitquorum push-mirror list"
@@ -45,7 +45,7 @@ def _failing(code: str, found: list[tuple[MirrorShown, MirrorProblemShown]]) -> 
     lag_s = max(each["lag_s"] for each, _ in found)
     detail = f"{mirror['name']} is {mirror['state']}"
     if lag_s:
-        detail += f", and {lag_s:,.0f} s behind"
+        detail += f", and {duration(lag_s)} behind"
     if len(found) > 1:
         detail += f"; {len(found) - 1:,} more with this cause are in: {LIST_COMMAND}"
     is_harmless = code == Cause.HELD.value or (code in _TRANSIENT and lag_s < LATE_S)
@@ -57,7 +57,7 @@ def _waiting(state: str, found: list[MirrorShown]) -> Check:
     if state == "unknown":
         return Check(CHECK, "note", f"too few nodes know the state of {names}")
     lag_s = max(each["lag_s"] for each in found)
-    detail = f"still being sent after {lag_s:,.0f} s: {names}"
+    detail = f"still being sent after {duration(lag_s)}: {names}"
     if lag_s < LATE_S:
         return Check(CHECK, "note", detail)
     fix = "unless that is a large first copy, look for 'mirror not updated' in: gitquorum logs"

@@ -3,6 +3,7 @@
 from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
 from node.protocol.messages import MirrorConflict
@@ -25,6 +26,9 @@ class Cause(Enum):
     TOKEN_REFUSED = "token-refused"
     OWNER_DISABLED = "owner-disabled"
     TARGET_UNREACHABLE = "target-unreachable"
+    """The target has not answered, or a gateway says so."""
+    TARGET_FAILED = "target-failed"
+    """The target is busy, reports an error of its own, or breaks off a push."""
     TARGET_ABSENT = "target-absent"
     TARGET_UNSUITABLE = "target-unsuitable"
     """The target redirects, is no Git repository, or has another object format."""
@@ -40,12 +44,21 @@ class Cause(Enum):
     @property
     def is_transient(self) -> bool:
         """Whether it usually ends without a person."""
-        return self in (Cause.TARGET_UNREACHABLE, Cause.INCOMPLETE, Cause.NODE_FAILED)
+        return self in (
+            Cause.TARGET_UNREACHABLE,
+            Cause.TARGET_FAILED,
+            Cause.INCOMPLETE,
+            Cause.NODE_FAILED,
+        )
 
-    @property
-    def concerns_repository(self) -> bool:
-        """Whether the target works, so that the repository's next push is sent at once."""
-        return self in (Cause.CONFLICT, Cause.REFS_REFUSED, Cause.FILES_MISSING, Cause.INCOMPLETE)
+    @classmethod
+    def of_outage(cls, status: int) -> "Cause | None":
+        """Returns the cause for an HTTP status that is no refusal, or else ``None``."""
+        if HTTPStatus.BAD_GATEWAY <= status <= HTTPStatus.GATEWAY_TIMEOUT:
+            return cls.TARGET_UNREACHABLE
+        is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS)
+        is_lasting = status in (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.INSUFFICIENT_STORAGE)
+        return cls.TARGET_FAILED if is_busy or (status >= 500 and not is_lasting) else None
 
 
 class MirrorFailed(Exception):
@@ -60,13 +73,22 @@ class MirrorFailed(Exception):
         retry_after_s: float = 0.0,
         conflicts: Sequence[MirrorConflict] = (),
         restore: str = "",
+        status: int = 0,
     ) -> None:
-        """``restore`` identifies the restore that has paused a repository."""
+        """``restore`` identifies the restore that has paused a repository. ``status`` is that of
+        the target's HTTP response, if it is known."""
         super().__init__(message)
         self.cause = cause
         self.retry_after_s = retry_after_s
         self.conflicts = tuple(conflicts)
         self.restore = restore
+        self.status = status
+        self.file: Digest | None = None
+        """The large file whose upload has failed."""
+        self.concerns_repository = cause is Cause.INCOMPLETE
+        """Whether the target works, so that the repository's next push is sent at once."""
+        self.has_more = False
+        """Whether the update has ended early, so that the next one should follow at once."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,6 +99,8 @@ class Remote:
     """The mirror's name, for advice in messages."""
     url: str
     token: str = field(repr=False)
+    user: str = ""
+    """The user name that goes with the token, if the mirror has one. ``url`` never contains it."""
 
 
 class RefWrite(NamedTuple):
@@ -100,7 +124,8 @@ class Targets(Protocol):
         ...
 
     async def upload(self, remote: Remote, files: Sequence[LargeFile], read: ReadFile) -> None:
-        """Uploads those of a batch of large files that the target lacks."""
+        """Uploads those of a batch of large files that the target lacks, in order. It stops at the
+        first one that fails, and names it in the error's ``file``."""
         ...
 
     async def close(self) -> None: ...
@@ -116,8 +141,17 @@ class Outgoing(Protocol):
 
     async def pointed_to(
         self, register: Register, tips: Collection[Oid], known: Collection[Oid]
-    ) -> set[Digest]:
-        """Returns the large files that the history between ``known`` and ``tips`` points to."""
+    ) -> dict[Digest, str]:
+        """Returns the large files that the history between ``known`` and ``tips`` points to, each
+        with a printable path."""
+        ...
+
+    async def has_lfs_url(self, register: Register) -> bool:
+        """Whether ``.lfsconfig`` on the default branch names a server for the large files."""
+        ...
+
+    async def size(self, register: Register, tips: Collection[Oid], known: Collection[Oid]) -> int:
+        """Returns the stored size of the history between ``known`` and ``tips``, in bytes."""
         ...
 
     async def next_piece(

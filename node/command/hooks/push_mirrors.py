@@ -15,8 +15,9 @@ import typer
 from rich.console import Group
 
 from node.access.hooks import OVERWRITES_MAX
-from node.access.mirrors import TOKEN_BYTES_MAX
+from node.access.mirrors import TOKEN_BYTES_MAX, check_address
 from node.access.protect import full_pattern
+from node.access.records import RecordRefused
 from node.answers.access import AccessChanged
 from node.answers.mirrors import MirrorList, MirrorMade, MirrorShown
 from node.checks.mirrors import LIST_COMMAND, described
@@ -26,16 +27,20 @@ from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
 from node.client.wording import counted, some
 from node.client.writes import settled, write
+from node.command.hooks.patterns import warn_of_unmatched
 from node.command.hooks.webhooks import checked_name
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.files import read_first_line
+from node.common.text.wording import duration
 
 PATH = "/-/push-mirrors"
 WRITE_S = 60.0
 """The node may first ask the target, for which it allows 30 s."""
 WAIT_S = 30.0
 POLL_S = 0.5
+CHECKED_MAX = 20
+"""The number of mirrors whose patterns a listing compares with the refs."""
 
 Name = Annotated[str, typer.Argument(help="Name of the mirror.", metavar="NAME")]
 Url = Annotated[
@@ -43,7 +48,8 @@ Url = Annotated[
     typer.Argument(
         help=(
             "HTTPS URL of the repository on the other host. {name} and {owner} stand for the parts "
-            "of each repository's name. mirror_targets in node.toml must list its origin."
+            "of each repository's name. mirror_targets in node.toml must list its origin. "
+            "If the host needs a user name, write https://USER@HOST/PATH."
         ),
         metavar="URL",
     ),
@@ -83,19 +89,21 @@ def add(
     Create the repositories there first. The command asks for a token of that host which may push,
     or reads it from standard input.
     """
-    if "@" in target.partition("://")[2].partition("/")[0]:
-        raise CommandError(
-            "the URL must not contain a user or a token: pass the token on stdin", Exit.USAGE
-        )
+    try:
+        check_address(target)
+    except RecordRefused as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+    patterns = list(map(full_pattern, refs or ()))
     wish = {
         "name": checked_name(name),
         "url": target,
         "repos": [pattern.lower() for pattern in repos],
-        "refs": list(map(full_pattern, refs or ())),
+        "refs": patterns,
         "token": _token(),
     }
     answer = write(url, "POST", PATH, wish, check_with=LIST_COMMAND, timeout_s=WRITE_S)
     made = settled(answer, f"the mirror {name} was not added", MirrorMade)
+    warn_of_unmatched(url, output, name, made["repos"], patterns)
     _follow(url, name, output, f"added {name}, which pushes {' '.join(made['repos'])} to {target}")
 
 
@@ -115,6 +123,9 @@ def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
     ]
     listing = table(("mirror", "target", "repositories", "by", "state"), rows)
     output.result(found, Group(listing, *(["", *errors] if errors else ())))
+    limited = [each for each in found if each["refs"] and each["state"] == "current"]
+    for each in limited[:CHECKED_MAX]:
+        warn_of_unmatched(url, output, each["name"], each["repos"], each["refs"])
 
 
 def set_token(url: NodeUrl, name: Name, output: Output) -> None:
@@ -160,6 +171,12 @@ def overwrite(
     _change(url, "POST", name, "/overwrite", {"conflicts": [each["id"] for each in conflicts]})
     done = f"{name} may overwrite {some([each['ref'] for each in conflicts])}"
     _follow(url, name, output, done)
+
+
+def retry(url: NodeUrl, name: Name, output: Output) -> None:
+    """Try again now to send what a push mirror's target has refused."""
+    _change(url, "POST", name, "/retry")
+    _follow(url, name, output, f"{name} tries again")
 
 
 def resume(url: NodeUrl, name: Name, output: Output) -> None:
@@ -255,4 +272,4 @@ def _state(mirror: MirrorShown) -> str:
     if not mirror["waiting"]:
         return mirror["state"]
     repositories = counted(mirror["waiting"], "repository", "repositories")
-    return f"{mirror['state']}: {repositories}, for {mirror['lag_s']:,.0f} s"
+    return f"{mirror['state']}: {repositories}, for {duration(mirror['lag_s'])}"

@@ -15,8 +15,10 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import parsed_name
 from node.client.rest import get, request
 from node.client.writes import settled, write
+from node.command.hooks.patterns import warn_of_unmatched
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
+from node.common.text.wording import duration
 
 LIST_COMMAND = "gitquorum hook list"
 TEST_S = 30.0
@@ -108,6 +110,7 @@ def add(
     if format_ == "slack":  # Slack does not check signatures
         lines[:2] = [f"{name} sends messages about {', '.join(made['repos'])} to {made['target']}"]
     output.result(made, "\n".join(lines))
+    warn_of_unmatched(url, output, name, made["repos"], wish.get("refs", ()))
 
 
 def show_list(url: NodeUrl, output: Output, repository: Covered = "") -> None:
@@ -187,7 +190,9 @@ def _target(hook: HookShown) -> str:
 
 
 def _state(hook: HookShown) -> str:
-    waiting = f"{hook['waiting']} waiting for {hook['waited_s']:.0f} s" if hook["waiting"] else ""
+    waiting = (
+        f"{hook['waiting']} waiting for {duration(hook['waited_s'])}" if hook["waiting"] else ""
+    )
     if waiting or hook["problem"]:
         return ": ".join(filter(None, (waiting, hook["problem"])))
     if not hook["repos"]:

@@ -5,6 +5,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
 from node.access.changes import SettingChange
+from node.access.hooks import RETRY_PREFIX
 from node.access.ssh_keys import fingerprint_of_line
 from node.answers import access as answers
 from node.answers.records import ShownKey, ShownToken
@@ -27,6 +28,8 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
         yield f"added a {kind}" if kind else "first settings"
     elif is_mirror and before.get("since") != after.get("since"):
         yield "starts over with a first copy"
+    elif any(each.startswith(RETRY_PREFIX) for each in _new_permits(before, after)):
+        yield "tries again"
     old = _settings(before or {})
     new = _settings(after)
     for name in sorted(old.keys() | new.keys()):
@@ -38,6 +41,10 @@ def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> 
             was = _text(old[name])
             now = _text(new[name])
             yield f"{name}: a new secret" if was == now else f"{name}: {was} → {now}"
+
+
+def _new_permits(before: Mapping[str, Any], after: Mapping[str, Any]) -> set[str]:
+    return set(after.get("overwrite", ())).difference(before.get("overwrite", ()))
 
 
 def shown_change(change: SettingChange) -> answers.SettingChange:
@@ -91,6 +98,9 @@ def _settings(record: Mapping[str, Any]) -> dict[str, Any]:
             found |= {
                 f"{ONE_OF.get(name, name)} {each}": setting for each, setting in value.items()
             }
+        elif name == "overwrite":
+            permits = [each for each in value if not each.startswith(RETRY_PREFIX)]
+            found |= {name: permits} if permits else {}
         elif name not in ("kind", "since"):
             found[name] = value
     return found

@@ -6,17 +6,17 @@ from node.common.text.printable import printable
 
 LENGTH_MAX = 300
 USER = "x-access-token"
-"""GitHub needs this user name for an app's token. Other hosts, and other tokens, accept any."""
+"""GitHub needs this user name for an app's token. It is sent unless the URL has another."""
 
 
-def authorization(token: str) -> str:
+def authorization(token: str, user: str = "") -> str:
     """Returns the ``Authorization`` header with which git and git-lfs send a token."""
-    return f"Basic {b64encode(f'{USER}:{token}'.encode()).decode()}"
+    return f"Basic {b64encode(f'{user or USER}:{token}'.encode()).decode()}"
 
 
-def quoted(text: str, token: str) -> str:
+def quoted(text: str, token: str, user: str = "") -> str:
     """Returns one short, printable line. The host may have repeated the token, which is removed."""
-    for secret in (authorization(token).removeprefix("Basic "), token):
+    for secret in (authorization(token, user).removeprefix("Basic "), token):
         text = text.replace(secret, "(token)")
     line = " ".join(text.split()).encode(errors="backslashreplace").decode()
     return printable(line if len(line) <= LENGTH_MAX else f"{line[:LENGTH_MAX]}…")

@@ -15,3 +15,11 @@ def some(items: Sequence[object]) -> str:
 
 def counted(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
+
+
+def duration(seconds: float) -> str:
+    """Rounds down to the largest unit that fits at least twice."""
+    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
+        if seconds >= 2 * unit_s:
+            return counted(int(seconds // unit_s), unit)
+    return counted(int(seconds), "second")

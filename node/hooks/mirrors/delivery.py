@@ -8,10 +8,11 @@ A lease cannot tell whether a ref has returned to its value in the meantime. An 
 that case when it has written, and then writes the newer value at once.
 """
 
+import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
+from contextlib import suppress
 from functools import partial
-from itertools import filterfalse
 
 from node.access import hook_rights
 from node.access.hooks import PREFIX, Hook
@@ -19,20 +20,21 @@ from node.access.mirrors import arming, url_for
 from node.access.rules import Ruling
 from node.catalog.restoration import awaits_takeover, held_back
 from node.common.bounded_dict import BoundedDict
-from node.common.tasks import offloaded
+from node.common.tasks import cancel_all, offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
 from node.hooks.backlog import id_of
 from node.hooks.delivery import WRITE_OUT_S, AccessRecords, Superseded
 from node.hooks.events import EventHistory
+from node.hooks.mirrors.failures import Failures
 from node.hooks.mirrors.history import NO_PROGRESS, MirrorHistory, Progress, Span, selection_of
 from node.hooks.mirrors.plan import Permits, Plan, plan_of
-from node.hooks.mirrors.writer import Writer, refusal_of, some_refs
+from node.hooks.mirrors.problems import Problems
+from node.hooks.mirrors.writer import Writer
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.ports.stored import Stored, as_bytes
-from node.protocol.messages import MirrorConflict
-from node.protocol.model.ids import ZERO_OID, RefName, RepoId
+from node.protocol.model.ids import Digest, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
@@ -40,9 +42,9 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
-CONFLICTS_MAX = 100
-"""The number of conflicts that are listed for one repository."""
 PASSES_MAX = 3
+WATCH_S = 0.25
+"""How soon a running update ends when this node learns that its mirror or its right is gone."""
 REMEMBERED_MAX = 1000
 """The number of unfinished updates whose progress a node remembers."""
 
@@ -65,6 +67,7 @@ class MirrorDelivery:
         self.suspects_rollback = True
         """Nothing is sent until ``service/admin/mirror_rollbacks.py`` has cleared this."""
         self._config = env.config
+        self._clock = env.clock
         self._journal = storage.journal
         self._cluster = cluster
         self._replicas = replicas
@@ -74,6 +77,7 @@ class MirrorDelivery:
         self._download: Download | None = None
         self._progress = BoundedDict[tuple[str, RepoId, int, int], Progress](REMEMBERED_MAX)
         """By mirror, repository, cursor, and the version of the repository's last deletion."""
+        self._failures = BoundedDict[tuple[str, RepoId], tuple[object, Failures]](REMEMBERED_MAX)
 
     def read_files_with(self, download: Download) -> None:
         """Sets the source of large files, which belongs to a higher layer."""
@@ -134,17 +138,29 @@ class MirrorDelivery:
             return taken
         self._check(name, mirror, repository)
         is_known = taken > register.deleted_at_version
-        if is_known and not await self._history(mirror, repository).has_news(taken, version):
+        if is_known and not await self._history(mirror, register).has_news(taken, version):
             return version
 
+        updating = asyncio.create_task(self._update_fully(name, mirror, register, taken))
         try:
-            for _ in range(PASSES_MAX):
-                if sent := await self._update(name, mirror, register, taken):
-                    self.results["ok"] += 1
-                    return sent
+            await asyncio.wait([updating], timeout=WATCH_S)
+            while not updating.done():
+                self._check_running(name, mirror, repository)
+                await asyncio.wait([updating], timeout=WATCH_S)
+            return updating.result()
         except MirrorFailed:
             self.results["failed"] += 1
             raise
+        finally:
+            await cancel_all([updating])
+
+    async def _update_fully(self, name: str, mirror: Hook, seen: Register, taken: int) -> int:
+        for _ in range(PASSES_MAX):
+            sent = await self._update(name, mirror, seen, taken)
+            if sent:
+                self.results["ok"] += 1
+                self._failures.pop((name.removeprefix(PREFIX), seen.repository), None)
+                return sent
         raise Superseded
 
     async def _update(self, name: str, mirror: Hook, seen: Register, taken: int) -> int | None:
@@ -159,7 +175,7 @@ class MirrorDelivery:
 
         key = (id_of(name, mirror), repository, taken, register.deleted_at_version)
         progress = self._progress.get(key, NO_PROGRESS)
-        history = self._history(mirror, repository)
+        history = self._history(mirror, register)
         start = taken or await history.past.version_at(mirror.since, version)
         span = await history.span(
             max(start, register.deleted_at_version), version, theirs, progress
@@ -179,23 +195,65 @@ class MirrorDelivery:
         plan = await offloaded(register.refs, planning)
         await self._find_fast_forwards(register, plan)
 
-        check = partial(self._check, name, mirror, repository)
-        writer = Writer(self._edges.mirrors, register, remote, theirs, check)
-        missing = await writer.send_files(plan.tips, plan.known, progress.missing, self._read_file)
-        refused = await writer.send_refs(plan.writes)
-        if await self._has_returned(register, [w for w in plan.writes if w.ref not in refused]):
+        failures = self._failures_of(mirror, register, remote)
+        writer = Writer(
+            edges=self._edges.mirrors,
+            register=register,
+            remote=remote,
+            theirs=theirs,
+            with_files=plan.known,
+            failures=failures,
+            read=self._read_file,
+            check=partial(self._check, name, mirror, repository),
+            now=self._clock.now,
+        )
+        await writer.send_refs(plan.writes)
+        written = [each for each in plan.writes if each.ref not in writer.left]
+        if await self._has_returned(register, written):
             return None
 
-        left = frozenset((*refused, *(each.ref for each in plan.conflicts)))
-        owed = frozenset(filterfalse(history.is_lost, missing))
+        owed = await self._owed_files(register, plan, history, span)
+        owed = await writer.send_files({**progress.owed, **writer.missing, **owed})
+        for file in await history.optional([each for each in owed if each not in register.files]):
+            del owed[file]
+
+        left = frozenset((*writer.left, *(each.ref for each in plan.conflicts)))
         if not (left or owed):
             self._progress.pop(key, None)
             return version
         self._progress[key] = Progress(version, left, frozenset(filter(is_unsent, left)), owed)
         shown = self._access.state.lists.shown(register)
-        raise _left_behind(remote, shown, plan.conflicts, permits, refused)
+        problems = Problems(remote.mirror, shown, register, failures)
+        error = problems.error(plan.conflicts, permits, owed)
+        error.has_more = writer.has_more
+        raise error
 
-    def _history(self, mirror: Hook, repository: RepoId) -> MirrorHistory:
+    def _failures_of(self, mirror: Hook, register: Register, remote: Remote) -> Failures:
+        """Failures count only for one record and one target, so an admin's change ends them."""
+        key = (remote.mirror, register.repository)
+        scope = (mirror, remote.url, register.deleted_at_version)
+        earlier, failures = self._failures.get(key, (None, None))
+        if failures is None or earlier != scope:
+            failures = Failures()
+        self._failures[key] = scope, failures
+        return failures
+
+    async def _owed_files(
+        self, register: Register, plan: Plan, history: MirrorHistory, span: Span
+    ) -> dict[Digest, str]:
+        """Returns the large files that the target may lack although it has their refs. An
+        optional file may have been uploaded here after its ref was sent."""
+        outgoing = self._edges.mirrors.outgoing
+        owed = await outgoing.pointed_to(register, plan.tips, plan.known) if plan.tips else {}
+        late = await history.optional(span.uploaded)
+        if late:
+            tips = {each.oid for ref, each in register.refs.items() if history.is_sent(ref)}
+            paths = await outgoing.pointed_to(register, tips, ()) if tips else {}
+            owed |= {file: paths[file] for file in late if file in paths}
+        return owed
+
+    def _history(self, mirror: Hook, register: Register) -> MirrorHistory:
+        repository = register.repository
         access = self._access.state
         name = access.lists.name_of(repository)
 
@@ -208,6 +266,7 @@ class MirrorDelivery:
             selection_of(mirror),
             frozenset(access.repository(repository).lost_files),
             is_elsewhere,
+            partial(self._edges.mirrors.outgoing.has_lfs_url, register),
         )
 
     async def _read(self, name: str, mirror: Hook, seen: Register, remote: Remote) -> Register:
@@ -256,6 +315,15 @@ class MirrorDelivery:
         is_live = access.lists.is_live(repository)
         return is_live and name in hook_rights.covering(access, repository, 0)
 
+    def _check_running(self, name: str, mirror: Hook, repository: RepoId) -> None:
+        """Raises if a running transfer must be broken off. It outlasts an edit of the mirror, and a
+        time in which the rights are unknown."""
+        present = self._access.state.hook(name)
+        if present is None or (present.since, present.url) != (mirror.since, mirror.url):
+            raise Superseded
+        with suppress(ReadUnavailable):
+            self._check(name, present, repository)
+
     def _check(self, name: str, mirror: Hook, repository: RepoId) -> None:
         """Raises unless this node's records still let the mirror send the repository."""
         access = self._access
@@ -274,7 +342,7 @@ class MirrorDelivery:
 
     def _remote(self, name: str, mirror: Hook, register: Register) -> Remote:
         url = url_for(mirror, self._access.state.lists.shown(register))
-        return Remote(name.removeprefix(PREFIX), url, self._token(mirror) or "")
+        return Remote(name.removeprefix(PREFIX), url, self._token(mirror) or "", mirror.user)
 
     def _token(self, mirror: Hook) -> str | None:
         url, _, token = (decrypt_secret(mirror.secret, self._edges.keys()) or "").partition(" ")
@@ -305,32 +373,3 @@ def _check_complete(remote: Remote, register: Register, span: Span, permits: Per
     restore = permits.id_of_restore(span.restored_at)
     if span.restored_at and restore not in permits.given:
         raise _paused(remote.mirror, "the repository is paused, because it was restored", restore)
-
-
-def _left_behind(
-    remote: Remote,
-    repository: str,
-    conflicts: Sequence[RefWrite],
-    permits: Permits,
-    refused: Mapping[str, str],
-) -> MirrorFailed:
-    """Describes the first of these: conflicts, refused refs, and missing large files."""
-    if conflicts:
-        verb = "deleted" if conflicts[0].lease == ZERO_OID else "changed"
-        return MirrorFailed(
-            Cause.CONFLICT,
-            f"somebody else has {verb} {some_refs([each.ref for each in conflicts])} at the "
-            "target: merge their change here, or discard it with: "
-            f"gitquorum push-mirror overwrite {remote.mirror} {repository}",
-            conflicts=[
-                MirrorConflict(permits.id_of(each), each.ref, each.lease)
-                for each in conflicts[:CONFLICTS_MAX]
-            ],
-        )
-    if refused:
-        return refusal_of(refused)
-    return MirrorFailed(
-        Cause.FILES_MISSING,
-        "some large files were not sent, because they were never uploaded here; "
-        f"see: gitquorum lfs missing {repository}",
-    )

@@ -4,7 +4,7 @@ Nodes do not record what they send. Whichever voter sent it, it was a value that
 here since it was last known to be equal at the target. Any other value there is somebody else's.
 """
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
 from node.access.hooks import Hook
@@ -39,8 +39,8 @@ class Progress:
     left: frozenset[str] = frozenset()
     unsent: frozenset[str] = frozenset()
     """Those of ``left`` that belong to a first copy."""
-    missing: frozenset[Digest] = frozenset()
-    """The large files that the repository lacked."""
+    owed: Mapping[Digest, str] = field(default_factory=dict)
+    """The unsent large files of refs that the target has, with their paths."""
 
 
 NO_PROGRESS = Progress()
@@ -58,8 +58,8 @@ class Span:
     """Whether the repository was renamed or undeleted, so that the target may lack any ref."""
     restored_at: int = 0
     """The last version that a restore has written, or 0."""
-    has_late_files: bool = False
-    """Whether a large file was uploaded after its loss had been accepted."""
+    uploaded: set[Digest] = field(default_factory=set)
+    """The large files that were uploaded here."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,15 +71,18 @@ class MirrorHistory:
     lost_files: Collection[str] = ()
     is_elsewhere: Callable[[str], bool] = lambda name: False
     """Whether the repository had another target, or none, under this former name."""
+    has_lfs_url: Callable[[], Awaitable[bool]] | None = None
 
     async def has_news(self, start: int, end: int) -> bool:
         """Whether a change between two versions concerns the target."""
+        uploaded: set[Digest] = set()
         async for change in self.past.changes(start, end):
             updates = (update for request in change.requests for update in request.updates)
             moves_refs = any(self.is_sent(update.ref) for update in updates)
-            if moves_refs or change.requests[0].label or self._adds_lost_files(change):
+            if moves_refs or change.requests[0].label:
                 return True
-        return False
+            uploaded |= _uploaded(change)
+        return bool(await self.optional(uploaded))
 
     async def span(
         self, start: int, end: int, theirs: Mapping[str, Oid], progress: Progress = NO_PROGRESS
@@ -95,7 +98,8 @@ class MirrorHistory:
                 if self.is_elsewhere(Event.of(label.text).previous):
                     span.before.clear()
                     span.own.clear()
-            span.has_late_files |= is_new and self._adds_lost_files(change)
+            if is_new:
+                span.uploaded |= _uploaded(change)
             for request in change.requests:
                 if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
                     span.restored_at = change.position.version
@@ -106,10 +110,14 @@ class MirrorHistory:
                             span.own.add(update.ref)
         return span
 
-    def is_lost(self, file: Digest) -> bool:
-        """Whether an admin has accepted the file's loss."""
-        return file in self.lost_files or file[:16] in self.lost_files
+    async def optional(self, files: Collection[Digest]) -> set[Digest]:
+        """Returns those of the files that the repository need not have, because it keeps its files
+        on another server, or because an admin has accepted their loss."""
+        if files and self.has_lfs_url and await self.has_lfs_url():
+            return set(files)
+        return {file for file in files if file in self.lost_files or file[:16] in self.lost_files}
 
-    def _adds_lost_files(self, change: Change) -> bool:
-        updates = (request.lfs for request in change.requests if request.lfs)
-        return any(self.is_lost(file.sha256) for update in updates for file in update.adds)
+
+def _uploaded(change: Change) -> set[Digest]:
+    updates = (request.lfs for request in change.requests if request.lfs)
+    return {file.sha256 for update in updates for file in update.adds}

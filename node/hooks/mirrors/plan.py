@@ -27,7 +27,7 @@ class Plan:
     """These are written if they are fast-forwards, and are conflicts otherwise."""
     conflicts: list[RefWrite] = field(default_factory=list)
     tips: set[Oid] = field(default_factory=set)
-    """The values whose large files the target may lack."""
+    """The values that the target already has, but perhaps without their large files."""
     known: set[Oid] = field(default_factory=set)
     """The values whose large files an earlier update has sent."""
 
@@ -64,9 +64,9 @@ def plan_of(
         found = ours.get(RefName(ref))
         write = RefWrite(ref, theirs.get(ref, ZERO_OID), found.oid if found else ZERO_OID)
         is_due = is_unsent(ref) or ref in span.before
-        if is_due or write.lease != write.new or span.has_late_files:
+        if is_due and write.lease == write.new:
             plan.tips.add(write.new)
-        if not (is_unsent(ref) or write.lease == ZERO_OID or span.has_late_files):
+        if not (is_unsent(ref) or write.lease == ZERO_OID):
             plan.known.add(span.before.get(ref, write.new))
 
         if write.lease == write.new:

@@ -5,9 +5,11 @@ applies. No redirect is followed. The token goes only to addresses below the rep
 """
 
 import asyncio
+from collections import deque
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from http import HTTPStatus
+from itertools import islice
 
 import aiohttp
 import msgspec
@@ -19,6 +21,7 @@ from node.common.resolver import UncachedResolver
 from node.common.tasks import offloaded
 from node.common.text.target_tokens import authorization, quoted
 from node.hooks.mirrors.advertisement import Advertisement
+from node.hooks.mirrors.lfs_batch import MALFORMED, Action, Batch, Error, object_of
 from node.hooks.receivers import failure_of, retry_after_s
 from node.ports.errors import NodeError
 from node.ports.mirrors import Cause, MirrorFailed, ReadFile, Remote
@@ -35,27 +38,6 @@ ANSWER_BYTES_MAX = 4 * 1024**2
 
 _LFS_JSON = "application/vnd.git-lfs+json"
 _LFS_HEADERS = {"Accept": _LFS_JSON, "Content-Type": _LFS_JSON}
-_FRAMING = ("content-length", "transfer-encoding", "host")
-"""Headers that an answer cannot choose. GitLab asks for a chunked upload, but accepts any."""
-
-
-class _Action(msgspec.Struct):
-    href: str
-    header: dict[str, str] | None = None
-
-
-class _Error(msgspec.Struct):
-    message: str = ""
-
-
-class _Object(msgspec.Struct):
-    oid: str
-    actions: dict[str, _Action | None] | None = None
-    error: _Error | None = None
-
-
-class _Batch(msgspec.Struct):
-    objects: list[_Object]
 
 
 class HttpTargets:
@@ -86,25 +68,29 @@ class HttpTargets:
 
     async def upload(self, remote: Remote, files: Sequence[LargeFile], read: ReadFile) -> None:
         """Implements git-lfs's batch API, with its basic transfer."""
-        objects = {each.sha256: {"oid": each.sha256, "size": each.size_bytes} for each in files}
-        question = {"operation": "upload", "transfers": ["basic"], "objects": [*objects.values()]}
-        body = await self._post(remote, _Action(f"{_lfs_url(remote)}/objects/batch"), question)
-        try:
-            answers = {each.oid: each for each in msgspec.json.decode(body, type=_Batch).objects}
-        except (msgspec.DecodeError, UnicodeError, RecursionError):
-            raise _files_refused(remote, "its answer is not that of Git LFS") from None
+        waiting = deque(files)
+        count = len(files)
+        while waiting:
+            batch = list(islice(waiting, count))
+            try:
+                answers = await self._batch(remote, batch)
+            except MirrorFailed as error:
+                if len(batch) > 1 and error.cause is Cause.FILES_REFUSED:
+                    count = len(batch) // 2  # some hosts refuse a whole batch for one file
+                    continue
+                error.file = batch[0].sha256
+                raise
 
-        for file in files:
-            # Some hosts omit the files that they have.
-            answer = answers.get(file.sha256, _Object(file.sha256))
-            if answer.error:
-                raise _files_refused(remote, answer.error.message)
-            actions = answer.actions or {}
-            if upload := actions.get("upload"):
-                self._check_origins(remote, [each.href for each in actions.values() if each])
-                await self._put(remote, upload, file, read)
-                if verify := actions.get("verify"):
-                    await self._post(remote, verify, objects[file.sha256])
+            for file in batch:
+                # The first file is always sent, so that short lifetimes cause no endless loop.
+                if file is not batch[0] and answers.has_expired(file, "upload"):
+                    break
+                try:
+                    await self._transfer(remote, answers, file, read)
+                except MirrorFailed as error:
+                    error.file = file.sha256
+                    raise
+                waiting.popleft()
 
     async def close(self) -> None:
         if self._session is not None:
@@ -122,13 +108,42 @@ class HttpTargets:
                     raise _refusal(remote, read)
         raise _refusal(remote, answer)
 
-    async def _post(self, remote: Remote, action: _Action, document: object) -> bytes:
-        headers = _LFS_HEADERS | _headers_of(action)
+    async def _batch(self, remote: Remote, files: Sequence[LargeFile]) -> Batch:
+        objects = [object_of(each) for each in files]
+        question = {"operation": "upload", "transfers": ["basic"], "objects": objects}
+        body = await self._post(remote, Action(f"{_lfs_url(remote)}/objects/batch"), question)
+        try:
+            return Batch(body)
+        except MALFORMED:
+            raise _files_refused(remote, "its answer is not that of Git LFS") from None
+
+    async def _transfer(
+        self, remote: Remote, answers: Batch, file: LargeFile, read: ReadFile
+    ) -> None:
+        actions = self._actions(remote, answers, file)
+        if "upload" not in actions:
+            return
+        await self._put(remote, actions["upload"], file, read)
+        if answers.has_expired(file, "verify"):
+            actions = self._actions(remote, await self._batch(remote, [file]), file)
+        if "verify" in actions:
+            await self._post(remote, actions["verify"], object_of(file))
+
+    def _actions(self, remote: Remote, answers: Batch, file: LargeFile) -> dict[str, Action]:
+        if error := answers.error(file):
+            raise _files_refused(remote, error.message)
+        actions = answers.actions(file)
+        if "upload" in actions:
+            self._check_origins(remote, [each.url for each in actions.values()])
+        return actions
+
+    async def _post(self, remote: Remote, action: Action, document: object) -> bytes:
+        headers = _LFS_HEADERS | action.headers
         data = msgspec.json.encode(document)
-        async with self._request(remote, "POST", action.href, headers, data) as (answer, wait):
+        async with self._request(remote, "POST", action.url, headers, data) as (answer, wait):
             return await _lfs_answer(remote, answer, wait)
 
-    async def _put(self, remote: Remote, action: _Action, file: LargeFile, read: ReadFile) -> None:
+    async def _put(self, remote: Remote, action: Action, file: LargeFile, read: ReadFile) -> None:
         failures: list[NodeError] = []
 
         async def content(wait: Callable[[float], None]) -> AsyncIterator[bytes]:
@@ -142,10 +157,11 @@ class HttpTargets:
                 raise
             wait(STORING_S)
 
-        headers = {"Content-Type": "application/octet-stream"} | _headers_of(action)
-        headers["Content-Length"] = str(file.size_bytes)
+        headers = {"Content-Type": "application/octet-stream"} | action.headers
+        if not action.is_chunked:  # aiohttp sends a body of unknown length in chunks
+            headers["Content-Length"] = str(file.size_bytes)
         try:
-            async with self._request(remote, "PUT", action.href, headers, content) as (
+            async with self._request(remote, "PUT", action.url, headers, content) as (
                 answer,
                 wait,
             ):
@@ -154,7 +170,7 @@ class HttpTargets:
             if failures:
                 raise MirrorFailed(
                     Cause.NODE_FAILED,
-                    f"the large file {file.sha256} cannot be read here; run: gitquorum doctor",
+                    "it cannot be read here; run: gitquorum doctor",
                 ) from failures[0]
             raise
 
@@ -171,7 +187,7 @@ class HttpTargets:
         A streamed body gets that function too."""
         self._check_origins(remote, [url])
         if "Authorization" not in headers and _is_below(url, remote):
-            headers = {**headers, "Authorization": authorization(remote.token)}
+            headers = {**headers, "Authorization": authorization(remote.token, remote.user)}
         loop = asyncio.get_running_loop()
         is_proxied = False
         try:
@@ -205,9 +221,10 @@ class HttpTargets:
         except ValueError:
             raise _files_refused(remote, "it names an invalid address") from None
         if unlisted := sorted(origins.difference(self._origins)):
+            named = quoted(" and ".join(unlisted), remote.token, remote.user)
             raise MirrorFailed(
                 Cause.NOT_ALLOWED,
-                f"the target takes large files at {quoted(' and '.join(unlisted), remote.token)}, "
+                f"the target takes large files at {named}, "
                 "which mirror_targets lacks: ask an operator to add that on every node",
             )
 
@@ -237,11 +254,6 @@ def _is_below(url: str, remote: Remote) -> bool:
     return is_plain and path.startswith(roots)
 
 
-def _headers_of(action: _Action) -> dict[str, str]:
-    given = (action.header or {}).items()
-    return {name.title(): value for name, value in given if name.lower() not in _FRAMING}
-
-
 async def _body(
     answer: aiohttp.ClientResponse, wait: Callable[[float], None], bytes_max: int
 ) -> bytes:
@@ -265,30 +277,31 @@ async def _lfs_answer(
     if 200 <= answer.status < 300:
         return body
     refusal = _refusal(remote, answer)
-    if refusal.cause is Cause.TARGET_UNREACHABLE:
+    if refusal.cause.is_transient:
         raise refusal
     said = ""
-    with suppress(msgspec.DecodeError, UnicodeError, RecursionError):
-        said = msgspec.json.decode(body, type=_Error).message
+    with suppress(*MALFORMED):
+        said = msgspec.json.decode(body, type=Error).message
     raise _files_refused(remote, f"status {answer.status} {said}")
 
 
 def _files_refused(remote: Remote, said: str) -> MirrorFailed:
     return MirrorFailed(
         Cause.FILES_REFUSED,
-        f"the target refuses large files ({quoted(said, remote.token)}), so the refs wait: "
-        "turn on Git LFS there, or raise its quota",
+        f"the target refuses it ({quoted(said, remote.token, remote.user)}): "
+        "turn on Git LFS there, or raise its quota or size limit",
     )
 
 
 def _refusal(remote: Remote, answer: aiohttp.ClientResponse) -> MirrorFailed:
     status = answer.status
     wait_s = retry_after_s(answer.headers)
-    is_busy = status in (HTTPStatus.REQUEST_TIMEOUT, HTTPStatus.TOO_MANY_REQUESTS) or wait_s
-    is_lasting = status in (HTTPStatus.NOT_IMPLEMENTED, HTTPStatus.INSUFFICIENT_STORAGE)
-    if is_busy or (status >= 500 and not is_lasting):
+    outage = Cause.of_outage(status)
+    if outage or wait_s:
         message = f"the target answered {status}"
-        return MirrorFailed(Cause.TARGET_UNREACHABLE, message, retry_after_s=wait_s)
+        return MirrorFailed(
+            outage or Cause.TARGET_FAILED, message, retry_after_s=wait_s, status=status
+        )
     if status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN):
         return MirrorFailed(
             Cause.TOKEN_REFUSED,
@@ -310,9 +323,10 @@ def _refusal(remote: Remote, answer: aiohttp.ClientResponse) -> MirrorFailed:
         )
     if 300 <= status < 400:
         location = answer.headers.get("Location", "").partition("/info/refs")[0]
+        location = quoted(location, remote.token, remote.user)
         return MirrorFailed(
             Cause.TARGET_UNSUITABLE,
-            f"the target {remote.url} redirects to {quoted(location, remote.token)}, "
+            f"the target {remote.url} redirects to {location}, "
             "and a mirror follows no redirect: add the mirror with the repository's present URL",
         )
     return MirrorFailed(

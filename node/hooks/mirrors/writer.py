@@ -1,128 +1,298 @@
-"""Sends one update to a mirror's target: first the large files, then a long history in pieces, and
-then the refs."""
+"""Sends one update to a mirror's target.
 
-import random
-from collections.abc import Callable, Collection, Mapping, Sequence
+The default branch goes first, then the other refs that have not failed, and then those that
+``failures.py`` wants to try again. Each group of refs is preceded by its own large files, and by
+the pieces of its history if that is long. A failure holds back only its group.
+"""
 
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from http import HTTPStatus
+
+from node.hooks.mirrors.failures import PIECE_BYTES, SMALL_BYTES, Attempt, Failures
+from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed, ReadFile, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.names import PIECES_PREFIXES
 from node.protocol.model.register import Register
 
-PIECE_BYTES = 500 * 1024**2
-"""GitHub accepts 2 GiB in one push. A piece is measured as it is stored, and grows if the bases of
-its deltas are in other pieces."""
 PIECE_PREFIX = f"{PIECES_PREFIXES[0]}mirror/"
 """A temporary ref holds each piece at the target, so that no branch shows an older commit.
 Its name ends with its value."""
 FILES_PER_BATCH = 100
 REFS_PER_PUSH = 500
-RETRIES_MAX = 32
-"""The number of further pushes with which one update separates refused refs from the others."""
+RETRYING_S = 2.0
+"""An update begins no further retry after this time, so that newer pushes can go ahead."""
+
+Errors = dict[RefWrite, MirrorFailed]
 
 
 class Writer:
-    """Methods raise ``MirrorFailed``, ``NodeError`` and whatever ``check`` raises."""
+    """Methods raise ``NodeError``, whatever ``check`` raises, and ``MirrorFailed`` if the whole
+    target fails."""
 
     def __init__(
         self,
+        *,
         edges: MirrorEdges,
         register: Register,
         remote: Remote,
         theirs: Mapping[str, Oid],
+        with_files: Collection[Oid],
+        failures: Failures,
+        read: ReadFile,
         check: Callable[[], None],
+        now: Callable[[], float],
     ) -> None:
-        """``check`` is called before each request, and raises if the update must stop."""
-        self._edges = edges
+        """``with_files`` has the values whose large files an earlier update has sent. ``check`` is
+        called before each push and each batch of files, and raises if the update must stop."""
+        self.left: dict[str, RefWrite] = {}
+        """The writes that the target has not accepted."""
+        self.missing: dict[Digest, str] = {}
+        """The large files of the written refs that the repository lacks, with their paths."""
+        self.has_more = False
+        """Whether the next update has something to send at once."""
+        self._targets = edges.targets
+        self._outgoing = edges.outgoing
         self._register = register
         self._remote = remote
-        self._theirs = theirs
+        self._known = set(theirs.values())
+        self._with_files = set(with_files)
+        self._failures = failures
+        self._read = read
         self._check = check
+        self._now = now
         self._pieces = {oid for ref, oid in theirs.items() if ref == PIECE_PREFIX + oid}
 
-    async def send_files(
-        self,
-        tips: Collection[Oid],
-        known: Collection[Oid],
-        owed: Collection[Digest],
-        read: ReadFile,
-    ) -> set[Digest]:
-        """Uploads the large files that the new history points to, those that an earlier update has
-        ``owed``, and no others. Returns those that this repository lacks."""
-        listed = self._register.files
-        names = set(owed)
-        if tips:
-            names |= await self._edges.outgoing.pointed_to(self._register, tips, known)
-        files = [listed[name].file for name in sorted(names) if name in listed]
-        for first in range(0, len(files), FILES_PER_BATCH):
+    async def send_refs(self, writes: Sequence[RefWrite]) -> None:
+        await self._forget_outdated({each.ref: each for each in (*writes, *self._cleanup())})
+        await self._send(writes)
+        if not self.left:
+            await self._send(self._cleanup())
+
+    async def send_files(self, paths: Mapping[Digest, str]) -> dict[Digest, str]:
+        """Uploads large files for which no ref waits. Returns those that are still unsent."""
+        failures = self._failures
+        unsent = dict(paths)
+        stored = (name for name in paths if name in self._register.files)
+        due = [name for name in stored if not failures.is_file_paused(name, self._now())]
+        due.sort(key=failures.files.__contains__)
+        error = await self._upload(due, paths)
+        sent = due[: due.index(error.file)] if error and error.file else due
+        for name in sent:
+            del unsent[name]
+        if len(due) > len(sent) + 1 and failures.has_pushes(self._now()):
+            self.has_more = True
+        return unsent
+
+    async def _forget_outdated(self, writes: Mapping[str, RefWrite]) -> None:
+        """Forgets the failures whose cause may be gone, for example with a rewritten history."""
+        failures = self._failures
+        stored = self._register.files
+        for ref, failed in list(failures.refs.items()):
+            write = writes.get(ref)
+            has_its_files = failed.missing and all(name in stored for name in failed.missing)
+            if write is None or write.lease != failed.write.lease or has_its_files:
+                del failures.refs[ref]
+            elif write != failed.write:
+                if failed.is_alone and await self._extends(failed.write.new, write.new):
+                    failures.on_extended(write)
+                else:
+                    del failures.refs[ref]
+
+    async def _extends(self, old: Oid, new: Oid) -> bool:
+        if ZERO_OID in (old, new):
+            return False
+        try:
+            return await self._outgoing.descends(self._register, old, new)
+        except NodeError:
+            return False  # the ref's next attempt reports it
+
+    async def _send(self, writes: Sequence[RefWrite]) -> None:
+        failures = self._failures
+        head = self._register.head
+        self.left = {each.ref: each for each in writes}
+        is_reported = bool(failures.refs)
+        for group in _groups([each for each in writes if each.ref not in failures.refs], head):
+            await self._attempt(group)
+            if failures.refs and not is_reported:  # a failure shows only when its update ends
+                self.has_more = len(self.left) > 1 or len(group) > 1
+                return
+
+        end_at = self._now() + RETRYING_S
+        while group := failures.next_group(self.left, head, self._now()):
+            if self._now() >= end_at:
+                self.has_more = True
+                return
+            await self._attempt(group)
+
+    async def _attempt(self, writes: Sequence[RefWrite]) -> None:
+        attempt = Attempt(writes, self._now(), self._failures.piece_bytes(writes))
+        try:
+            if await self._hold_if_repeated(attempt):
+                return
+            errors = await self._write(attempt)
+        except ReadUnavailable:
+            raise
+        except NodeError as error:
+            message = f"its history cannot be read here ({error}); run: gitquorum doctor"
+            errors = dict.fromkeys(writes, MirrorFailed(Cause.NODE_FAILED, message))
+
+        for write in writes:
+            if write not in errors:
+                del self.left[write.ref]
+                self._failures.on_accepted(write, self._now())
+        if errors:
+            self._failures.on_failed(errors, attempt, self._now())
+
+    async def _hold_if_repeated(self, attempt: Attempt) -> bool:
+        """Refused history is uploaded again only for a single ref, when the budget of bytes has
+        given it a turn. Returns whether the writes must wait for that."""
+        first, *others = attempt.writes
+        refused = self._failures.refused_values(alone=not others)
+        if not (refused and attempt.tips):
+            return False
+        size = await self._size(attempt.tips)
+        if size <= SMALL_BYTES:
+            return False
+        repeated = size - await self._size(attempt.tips, without=refused)
+        if repeated <= SMALL_BYTES:
+            return False
+
+        failed = self._failures.refs.get(first.ref)
+        has_turn = failed.is_large if failed else first.ref == self._register.head
+        if others or not has_turn:
+            self._failures.on_held(attempt.writes, size, self._now())
+            return True
+        attempt.repeated_share = repeated / max(repeated, await self._size(refused))
+        return False
+
+    async def _write(self, attempt: Attempt) -> Errors:
+        paths: Mapping[Digest, str] = {}
+        if attempt.tips:
+            paths = await self._outgoing.pointed_to(self._register, attempt.tips, self._with_files)
+        missing = {name: path for name, path in paths.items() if name not in self._register.files}
+        error = await self._upload_all(paths.keys() - missing.keys(), paths)
+        if error:
+            return dict.fromkeys(attempt.writes, error)
+
+        errors = await self._push_in_pieces(attempt)
+        written = {each.new for each in attempt.writes if each not in errors} - {ZERO_OID}
+        if written:
+            self.missing |= missing
+            self._known |= written
+            self._with_files |= written
+        if errors and attempt.tips:
+            attempt.missing = missing.keys()
+            attempt.size_bytes = await self._size(attempt.tips)
+        return errors
+
+    async def _upload_all(
+        self, names: Collection[Digest], paths: Mapping[Digest, str]
+    ) -> MirrorFailed | None:
+        """A ref needs all of its files, so none is sent while one of them is paused."""
+        failed = self._failures.files
+        for name in failed:
+            if name in names and self._failures.is_file_paused(name, self._now()):
+                return failed[name].error
+        return await self._upload(sorted(names, key=lambda name: (name not in failed, name)), paths)
+
+    async def _upload(
+        self, names: Sequence[Digest], paths: Mapping[Digest, str]
+    ) -> MirrorFailed | None:
+        """Uploads files in order. Returns the error of the first one that fails."""
+        for first in range(0, len(names), FILES_PER_BATCH):
             self._check()
-            batch = files[first : first + FILES_PER_BATCH]
-            await self._edges.targets.upload(self._remote, batch, read)
-        return {name for name in names if name not in listed}
+            batch = names[first : first + FILES_PER_BATCH]
+            files = [self._register.files[name].file for name in batch]
+            began_at = self._now()
+            try:
+                await self._targets.upload(self._remote, files, self._read)
+            except MirrorFailed as error:
+                if error.file is None:
+                    raise
+                await self._check_target(error)
+                self._failures.on_file_failed(error, paths[error.file], began_at, self._now())
+                return error.with_traceback(None)
+            for name in batch:
+                self._failures.files.pop(name, None)
+        return None
 
-    async def send_refs(self, writes: Sequence[RefWrite]) -> dict[str, str]:
-        """Returns the refs that the target has refused, each with the reason."""
-        await self._send_pieces({each.new for each in writes} - {ZERO_OID})
+    async def _push_in_pieces(self, attempt: Attempt) -> Errors:
+        """Halves the size of the pieces whenever the target finds a push too large."""
+        piece = await self._next_piece(attempt)
+        while True:
+            writes = [RefWrite(PIECE_PREFIX + piece, ZERO_OID, piece)] if piece else attempt.writes
+            errors = await self._push(writes)
+            if piece and not errors:
+                self._known.add(piece)
+                self._pieces.add(piece)
+                piece = await self._next_piece(attempt)
+                continue
 
-        # A deletion may make room for a new ref, as that of a does for a/b. An empty repository
-        # takes the first branch that it gets for its default.
-        deletions = [each for each in writes if each.new == ZERO_OID]
-        updates = [each for each in writes if each.new != ZERO_OID]
-        head = [each for each in updates if each[:2] == (self._register.head, ZERO_OID)]
-        refused: dict[str, str] = {}
-        for group in (deletions, head, [each for each in updates if each not in head]):
-            refused |= await self._push_all(group)
-        refused = await self._separate([each for each in writes if each.ref in refused], refused)
-        if not refused:
-            pieces = [RefWrite(PIECE_PREFIX + oid, oid, ZERO_OID) for oid in sorted(self._pieces)]
-            refused = await self._push_all(pieces)
-        return refused
+            error = errors.get(writes[0])
+            if error and error.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and attempt.tips:
+                size = await self._size({piece} if piece else attempt.tips)
+                attempt.piece_bytes = min(attempt.piece_bytes, max(size // 2, SMALL_BYTES))
+                # Several refs are split first, because the others may fit without pieces.
+                smaller = await self._next_piece(attempt) if len(attempt.writes) == 1 else None
+                if smaller and smaller != piece:
+                    piece = smaller
+                    continue
+            elif piece:  # the target may refuse temporary refs, and accept the whole push later
+                attempt.piece_bytes = PIECE_BYTES
+            return dict.fromkeys(attempt.writes, error) if piece and error else errors
 
-    async def _send_pieces(self, tips: set[Oid]) -> None:
-        if not tips or self._register.pack_bytes <= PIECE_BYTES:
-            return
-        known = set(self._theirs.values())
-        outgoing = self._edges.outgoing
-        while piece := await outgoing.next_piece(self._register, tips, known, PIECE_BYTES):
-            refused = await self._push_all([RefWrite(PIECE_PREFIX + piece, ZERO_OID, piece)])
-            if refused:
-                raise refusal_of(refused)
-            known.add(piece)
-            self._pieces.add(piece)
+    async def _next_piece(self, attempt: Attempt) -> Oid | None:
+        is_reduced = attempt.piece_bytes < PIECE_BYTES
+        if not attempt.tips or not (is_reduced or self._register.pack_bytes > attempt.piece_bytes):
+            return None
+        return await self._outgoing.next_piece(
+            self._register, attempt.tips, self._known, attempt.piece_bytes
+        )
 
-    async def _separate(self, writes: list[RefWrite], refused: dict[str, str]) -> dict[str, str]:
-        """Pushes refused refs again in ever smaller groups, because a hook at the target refuses a
-        whole push for one ref. The order is random, so that no ref always misses the limit."""
-        groups = [random.sample(writes, len(writes))] if len(writes) > 1 else []
-        retries = 0
-        while groups and retries < RETRIES_MAX:
-            group = groups.pop()
-            for half in (group[: len(group) // 2], group[len(group) // 2 :]):
-                retries += 1
-                again = await self._push_all(half)
-                for each in half:
-                    del refused[each.ref]
-                refused |= again
-                if len(again) > 1:
-                    groups.append([each for each in half if each.ref in again])
-        return refused
+    async def _push(self, writes: Sequence[RefWrite]) -> Errors:
+        self._check()
+        try:
+            refused = await self._outgoing.push(self._register, self._remote, writes)
+        except MirrorFailed as error:
+            await self._check_target(error)
+            return dict.fromkeys(writes, error.with_traceback(None))
+        return {
+            each: MirrorFailed(Cause.REFS_REFUSED, refused[each.ref])
+            for each in writes
+            if each.ref in refused
+        }
 
-    async def _push_all(self, writes: Sequence[RefWrite]) -> dict[str, str]:
-        refused: dict[str, str] = {}
-        for first in range(0, len(writes), REFS_PER_PUSH):
-            self._check()
-            batch = writes[first : first + REFS_PER_PUSH]
-            refused |= await self._edges.outgoing.push(self._register, self._remote, batch)
-        return refused
+    async def _check_target(self, error: MirrorFailed) -> None:
+        """Raises if an error concerns the whole target. It concerns only what was sent if the
+        target still lists its refs, and has not asked for a pause."""
+        if error.retry_after_s or error.status == HTTPStatus.TOO_MANY_REQUESTS:
+            raise error
+        self._check()
+        await self._targets.refs(self._remote, None)
 
+    async def _size(self, tips: Collection[Oid], without: Collection[Oid] = ()) -> int:
+        return await self._outgoing.size(self._register, tips, self._known.union(without))
 
-def refusal_of(refused: Mapping[str, str]) -> MirrorFailed:
-    return MirrorFailed(
-        Cause.REFS_REFUSED,
-        f"the target refuses {some_refs(sorted(refused))} ({refused[min(refused)]}): "
-        "allow the push there, for example in its branch protection",
-    )
+    def _cleanup(self) -> list[RefWrite]:
+        return [RefWrite(PIECE_PREFIX + oid, oid, ZERO_OID) for oid in sorted(self._pieces)]
 
 
-def some_refs(refs: Sequence[str]) -> str:
-    return refs[0] + (f" and {len(refs) - 1:,} more" if len(refs) > 1 else "")
+def _groups(writes: Sequence[RefWrite], head: str) -> Iterator[list[RefWrite]]:
+    """A deletion may make room for a new ref, as that of ``a`` does for ``a/b``."""
+    obstacles: list[RefWrite] = []
+    default: list[RefWrite] = []
+    deletions: list[RefWrite] = []
+    updates: list[RefWrite] = []
+    for write in sorted(writes):
+        if write.ref == head:
+            default.append(write)
+        elif write.new != ZERO_OID:
+            updates.append(write)
+        elif head.startswith(f"{write.ref}/") or write.ref.startswith(f"{head}/"):
+            obstacles.append(write)
+        else:
+            deletions.append(write)
+    for group in (obstacles, default, deletions, updates):
+        for first in range(0, len(group), REFS_PER_PUSH):
+            yield group[first : first + REFS_PER_PUSH]

@@ -2,14 +2,15 @@
 decides who may do that. ``node/hooks/mirrors`` updates the targets."""
 
 import asyncio
+import secrets
 from collections.abc import Callable, Sequence
 from itertools import islice
 
 from msgspec.structs import replace
 
 from node.access.hook_rights import Named
-from node.access.hooks import OVERWRITES_MAX, Hook, check_pattern
-from node.access.mirrors import check_token, check_url, url_for
+from node.access.hooks import OVERWRITES_MAX, RETRY_PREFIX, Hook, check_pattern
+from node.access.mirrors import check_address, check_token, check_url, url_for
 from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import SELF, Credential, Right
 from node.access.terms import Term
@@ -66,6 +67,7 @@ class MirrorService:
         if refusal:
             raise RecordRefused(refusal)
         check_token(token)
+        check_address(url, token)
 
         def completed(hook: Hook) -> Hook:
             check_url(url, hook.repos)
@@ -89,7 +91,7 @@ class MirrorService:
         samples = [] if awaits_takeover(self._access.state.lists) else self._samples(found)
         failures = await self._probe(by, name, found, token, samples)
         for failure in failures if len(failures) == len(samples) else ():
-            if failure.cause in (Cause.TOKEN_REFUSED, Cause.TARGET_UNREACHABLE):
+            if failure.cause is Cause.TOKEN_REFUSED or failure.cause.is_transient:
                 raise RecordRefused(str(failure))
 
         def edit(mirror: Hook) -> Hook:
@@ -100,6 +102,17 @@ class MirrorService:
     async def overwrite(self, by: Credential, name: str, ids: Sequence[str]) -> Outcome | None:
         """Lets the mirror discard the foreign values of these conflicts."""
         return await self._change(by, name, lambda mirror: _with_permits(mirror, ids))
+
+    async def retry(self, by: Credential, name: str) -> Outcome | None:
+        """Makes the mirror try at once whatever has failed. Any change of its record does that on
+        all nodes, so this writes a permit that matches no conflict."""
+        request = RETRY_PREFIX + secrets.token_hex(5)
+
+        def edit(mirror: Hook) -> Hook:
+            permits = tuple(each for each in mirror.overwrite if not each.startswith(RETRY_PREFIX))
+            return _with_permits(replace(mirror, overwrite=permits), [request])
+
+        return await self._change(by, name, edit)
 
     async def resume(self, by: Credential, name: str) -> Outcome | None:
         """Resumes the repositories that a restore has paused. A mirror that is paused as a whole
@@ -199,11 +212,13 @@ class MirrorService:
 
         async def ask(url: str) -> MirrorFailed | None:
             try:
-                await self._delivery.probe(Remote(name, url, token))
+                await self._delivery.probe(Remote(name, url, token, mirror.user))
             except MirrorFailed as failure:
                 if failure.cause is not Cause.TOKEN_REFUSED:
                     return failure
                 advice = "create one there that may push"
+                if not mirror.user:
+                    advice += "; if the host needs a user name too, put it in the URL as USER@HOST"
                 return MirrorFailed(failure.cause, f"the target {url} refuses the token: {advice}")
             return None
 

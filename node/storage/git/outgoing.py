@@ -1,17 +1,23 @@
 """Runs git for push mirrors: finds what an update needs, and pushes it.
 
-git runs in an empty git directory with the repository's objects, so it sees no refs, hooks or
-configuration. The token is in its environment, and never among its arguments.
+git runs in a git directory of its own with the repository's objects, so it sees none of the
+repository's refs, hooks or configuration. The token is in its environment, and never among its
+arguments.
 """
 
 import os
+import re
+import secrets
+import shutil
 from bisect import bisect_right
-from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import IO, TypeVar
 
 from node.common.proxies import BadProxy, proxy_address
+from node.common.text.printable import printable
 from node.common.text.target_tokens import authorization, quoted
+from node.ports.errors import PackRefused
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.lfs import SIZES
@@ -21,12 +27,13 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.process import Git, Spawned, pack_bytes_in
 from node.storage.git.read import lfs_pointers
 from node.storage.git.read.upload_pack import NICE
-from node.storage.git.receive.index_pack import objects_of
+from node.storage.git.receive.index_pack import objects_of, remove
 from node.storage.git.repositories import Repositories
 
 SILENCE_S = 600
 """How long a push may transfer nothing. The target is silent while it checks a large pack."""
 REPORT_BYTES_MAX = 4 * 1024**2
+PATH_LENGTH_MAX = 200
 
 _SETTINGS = {
     "protocol.allow": "never",
@@ -39,6 +46,8 @@ _SETTINGS = {
 }
 _CERTIFICATES = {"SSL_CERT_FILE": "GIT_SSL_CAINFO", "SSL_CERT_DIR": "GIT_SSL_CAPATH"}
 """The node's variables for a private CA, and git's names for them."""
+_HTTP_STATUS = re.compile(r"^error: RPC failed; HTTP ([3-5][0-9][0-9])", re.MULTILINE)
+"""git reports the status of a failed request only in this line."""
 
 T = TypeVar("T")
 
@@ -61,11 +70,11 @@ class DiskOutgoing:
 
     async def pointed_to(
         self, register: Register, tips: Collection[Oid], known: Collection[Oid]
-    ) -> set[Digest]:
-        def work(scratch: ScratchRepository) -> set[Digest]:
+    ) -> dict[Digest, str]:
+        def work(scratch: ScratchRepository) -> dict[Digest, str]:
             # The list goes through a file, because it may not fit into memory.
             small = f"--filter=blob:limit={SIZES.stop}"
-            listing = ["rev-list", "--objects", "--no-object-names", small, "--stdin"]
+            listing = ["rev-list", "--objects", small, "--stdin"]
             path = scratch.folder / "objects.txt"
 
             def save(output: IO[bytes]) -> None:
@@ -73,8 +82,29 @@ class DiskOutgoing:
                     file.writelines(output)
 
             scratch.read(listing, save, _range(scratch, tips, known))
-            with path.open() as oids:
-                return set(lfs_pointers.among(scratch, (line.strip() for line in oids)).values())
+            pointers = lfs_pointers.among(scratch, (oid for oid, _ in _named_objects(path)))
+            return {
+                pointers[oid]: printable(name[-PATH_LENGTH_MAX:])
+                for oid, name in _named_objects(path)
+                if oid in pointers
+            }
+
+        return await self._query(register, work)
+
+    async def has_lfs_url(self, register: Register) -> bool:
+        head = register.refs.get(register.head)
+        if head is None:
+            return False
+        command = ["config", "--no-includes", "--blob", f"{head.oid}:.lfsconfig", "--name-only"]
+        command += ("--get-regexp", r"^(lfs\.url|remote\..*\.lfsurl)$")
+        try:
+            return bool(await self._query(register, lambda scratch: scratch.git(command)))
+        except PackRefused:  # the file is absent or malformed, or has no such key
+            return False
+
+    async def size(self, register: Register, tips: Collection[Oid], known: Collection[Oid]) -> int:
+        def work(scratch: ScratchRepository) -> int:
+            return _size(scratch, _range(scratch, tips, known))
 
         return await self._query(register, work)
 
@@ -85,8 +115,7 @@ class DiskOutgoing:
             excluded = _range(scratch, (), known)
 
             def size(*wanted: Oid) -> int:
-                arguments = ["rev-list", "--objects", "--disk-usage", "--stdin"]
-                return int(scratch.git(arguments, [*wanted, *excluded]))
+                return _size(scratch, [*wanted, *excluded])
 
             if size(*tips) <= bytes_max:
                 return None
@@ -101,20 +130,37 @@ class DiskOutgoing:
     async def push(
         self, register: Register, remote: Remote, writes: Sequence[RefWrite]
     ) -> Mapping[str, str]:
+        git_dir = self._quarantine / f".bench-{secrets.token_hex(8)}"
+        try:
+            return await self._push(register, remote, writes, git_dir)
+        finally:
+            await self._git.threads.finish(remove, git_dir)
+
+    async def _push(
+        self, register: Register, remote: Remote, writes: Sequence[RefWrite], git_dir: Path
+    ) -> Mapping[str, str]:
+        """git takes even a full name for an abbreviation, so ``refs/heads/main`` also matches a tag
+        of that name at the target. Only a pattern is exact, and it needs refs in ``git_dir``."""
         git = self._git
         try:
             proxy = proxy_address(remote.url)
         except BadProxy as error:
             raise MirrorFailed(Cause.TARGET_UNREACHABLE, str(error)) from None
-        header = f"Authorization: {authorization(remote.token)}"
+        header = f"Authorization: {authorization(remote.token, remote.user)}"
         settings = _SETTINGS | {"http.extraHeader": header, "http.proxy": proxy}
         extra = {ours: os.environ[name] for name, ours in _CERTIFICATES.items() if os.getenv(name)}
-        extra["GIT_DIR"] = git.empty_git_dir(register.object_format)
+        extra["GIT_DIR"] = str(git_dir)
+        # Each ref gets the first lease that matches it, so longer names come first.
+        leased = sorted(writes, key=lambda each: -len(each.ref))
         command = ["push", "--porcelain", "--no-verify"]
-        command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
-        command += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
+        command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in leased)
+        command += ("--", remote.url, "refs/*:refs/*")
+        command += (f":{each.ref}" for each in writes if each.new == ZERO_OID)
 
         def spawn() -> Spawned:
+            shutil.copytree(git.empty_git_dir(register.object_format), git_dir)
+            lines = (f"{each.new} {each.ref}\n" for each in writes if each.new != ZERO_OID)
+            (git_dir / "packed-refs").write_bytes(os.fsencode("".join(lines)))
             folder = self._find(register.name)
             spawned = git.spawn(
                 command,
@@ -150,6 +196,17 @@ def _range(scratch: ScratchRepository, tips: Collection[Oid], known: Collection[
     return [*tips, *(f"^{line}" for line in listing.splitlines() if " " not in line)]
 
 
+def _size(scratch: ScratchRepository, revisions: Sequence[str]) -> int:
+    return int(scratch.git(["rev-list", "--objects", "--disk-usage", "--stdin"], revisions))
+
+
+def _named_objects(listing: Path) -> Iterator[tuple[Oid, str]]:
+    with listing.open(encoding="utf-8", errors="replace", newline="\n") as lines:
+        for line in lines:
+            oid, _, name = line.removesuffix("\n").partition(" ")
+            yield Oid(oid), name
+
+
 def _value(oid: Oid) -> str:
     return "" if oid == ZERO_OID else oid
 
@@ -167,11 +224,16 @@ def _refused(
 
     lines = [line.strip() for line in errors.splitlines()]
     remarks = " ".join(line.removeprefix("remote:") for line in lines if line.startswith("remote:"))
-    if any(each.ref not in outcomes for each in writes):
-        said = quoted(remarks or " ".join(lines), remote.token)
-        raise MirrorFailed(Cause.TARGET_UNREACHABLE, f"the push has failed: {said}")
+    if found := _HTTP_STATUS.search(errors):
+        status = int(found[1])
+        cause = Cause.of_outage(status) or Cause.REFS_REFUSED
+        raise MirrorFailed(cause, f"status {status}", status=status)
+    is_unanswered = any(text.startswith("[remote failure]") for _, text in outcomes.values())
+    if is_unanswered or any(each.ref not in outcomes for each in writes):
+        said = quoted(remarks or " ".join(lines), remote.token, remote.user)
+        raise MirrorFailed(Cause.TARGET_FAILED, said)
     return {
-        each.ref: quoted(f"{outcomes[each.ref][1]} {remarks}", remote.token)
+        each.ref: quoted(f"{outcomes[each.ref][1]} {remarks}", remote.token, remote.user)
         for each in writes
         if outcomes[each.ref][0] == "!"
     }

@@ -1,6 +1,7 @@
 """A mirror's target cannot send a node, or the token, anywhere else."""
 
 from contextlib import asynccontextmanager
+from dataclasses import replace
 from hashlib import sha256
 
 import pytest
@@ -15,6 +16,7 @@ from tests.support.fakes.canned_server import Server, answering
 
 TOKEN = "secret-token"
 FILE = LargeFile(Digest(sha256(b"large").hexdigest()), 5)
+OTHER = LargeFile(Digest("0" * 64), 5)
 REFS = "GET /acme/web.git/info/refs?service=git-receive-pack"
 BATCH = "POST /acme/web.git/info/lfs/objects/batch"
 SERVICE = b"001f# service=git-receive-pack\n0000"
@@ -44,8 +46,8 @@ async def read(file):
     yield b"large"
 
 
-async def upload(target, href, allowed):
-    actions = {"upload": {"href": href}}
+async def upload(target, href, allowed, **fields):
+    actions = {"upload": {"href": href, **fields}}
     target.answer(BATCH, 200, {"objects": [{"oid": FILE.sha256, "actions": actions}]})
     async with client(allowed) as targets:
         await targets.upload(remote_of(target), [FILE], read)
@@ -61,7 +63,7 @@ async def upload(target, href, allowed):
         (200, SERVICE + b"0000", Cause.TARGET_UNSUITABLE),
         (401, b"", Cause.TOKEN_REFUSED),
         (404, b"", Cause.TARGET_ABSENT),
-        (429, b"", Cause.TARGET_UNREACHABLE),
+        (429, b"", Cause.TARGET_FAILED),
         (502, b"", Cause.TARGET_UNREACHABLE),
     ],
     ids=["redirect", "page", "cut-short", "malformed", "sha1", "401", "404", "429", "502"],
@@ -125,3 +127,53 @@ async def test_what_the_target_says_is_one_printable_line_without_the_token(host
             await targets.upload(remote_of(target), [FILE], read)
     assert r"\x1b[2J(token) is over quota" in str(failed.value)
     assert len(str(failed.value)) < 500
+
+
+async def test_the_mirror_s_user_name_goes_with_the_token(hosts):
+    target, _ = hosts
+    target.answer(REFS, 200, SERVICE + b"0000")
+    async with client([target.url]) as targets:
+        await targets.refs(replace(remote_of(target), user="ada"), None)
+    assert target.asked[0].headers["Authorization"] == "Basic YWRhOnNlY3JldC10b2tlbg=="
+
+
+async def test_an_upload_address_may_name_a_user_and_ask_for_chunks(hosts):
+    target, _ = hosts
+    href = f"{target.url}/acme/web.git/info/lfs/file".replace("//", "//org@")
+    await upload(target, href, [target.url], header={"transfer-encoding": "chunked"})
+    headers = target.asked[-1].headers
+    assert headers["Authorization"] == authorization(TOKEN)
+    assert headers["Transfer-Encoding"] == "chunked"
+    assert "Content-Length" not in headers
+
+
+@pytest.mark.parametrize(
+    ("lifetime", "batches"),
+    [
+        ({"expires_in": 1}, 2),
+        ({"expires_at": "2001-01-01T00:00:00Z"}, 2),
+        ({"expires_in": 3600, "expires_at": "2001-01-01T00:00:00Z"}, 1),
+        ({"expires_at": "0001-01-01T00:00:00Z"}, 1),
+    ],
+)
+async def test_an_expired_address_is_asked_for_again(hosts, lifetime, batches):
+    target, other = hosts
+    actions = {"upload": {"href": f"{other.url}/file", **lifetime}}
+    objects = [{"oid": each.sha256, "actions": actions} for each in (FILE, OTHER)]
+    target.answer(BATCH, 200, {"objects": objects})
+    async with client([target.url, other.url]) as targets:
+        await targets.upload(remote_of(target), [FILE, OTHER], read)
+    assert len(target.asked) == batches
+    assert len(other.asked) == 2
+
+
+async def test_the_file_for_which_a_whole_batch_is_refused_is_found(hosts):
+    def answer(asked):
+        return 422 if OTHER.sha256.encode() in asked.body else 200, {"objects": []}, {}
+
+    target, _ = hosts
+    target.otherwise = answer
+    async with client([target.url]) as targets:
+        with pytest.raises(MirrorFailed) as failed:
+            await targets.upload(remote_of(target), [FILE, OTHER], read)
+    assert failed.value.file == OTHER.sha256

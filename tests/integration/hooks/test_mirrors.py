@@ -15,10 +15,11 @@ import pytest
 
 from node.hooks.mirrors.targets import HttpTargets
 from node.ports.mirrors import DataStamp
-from node.protocol.model.ids import Digest
+from node.protocol.model.ids import ZERO_OID, Digest, RefName
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
+from node.service.write.command import Command
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, push_to, stream
@@ -90,7 +91,7 @@ async def pair(tmp_path, capsys, monkeypatch):
 
 
 async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsys, monkeypatch):
-    monkeypatch.setattr("node.hooks.mirrors.writer.PIECE_BYTES", 25_000)
+    monkeypatch.setattr("node.hooks.mirrors.failures.PIECE_BYTES", 25_000)
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here = both.here
         await here.commit("acme/web", {"old.psd": await upload(here, b"old")})
@@ -113,9 +114,9 @@ async def test_a_history_arrives_in_pieces_after_its_large_files(tmp_path, capsy
         assert len((await register(both.there)).files) == 3
 
 
-@pytest.mark.parametrize("accepted", [False, True], ids=["reported", "loss-accepted"])
+@pytest.mark.parametrize("case", ["reported", "loss-accepted", "lfs-url"])
 async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
-    tmp_path, capsys, monkeypatch, accepted
+    tmp_path, capsys, monkeypatch, case
 ):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         # The target takes the commit only if it has the file, so the upload is observed instead.
@@ -133,7 +134,10 @@ async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
         await both.here.commit("acme/web", {"late.psd": pointer})
         (problem,) = (await both.reaches("failing")).problems
         assert "gitquorum lfs missing acme/web" in problem.text
-        if accepted:
+        if case == "lfs-url":
+            await both.here.commit("acme/web", {".lfsconfig": f"[lfs]\nurl = {both.other.url}\n"})
+            await both.reaches("current")
+        if case == "loss-accepted":
             await both.shell.run("lfs missing acme/web --accept")
             await both.here.commit("acme/web", {"a": "1"})
             await both.reaches("current")
@@ -169,7 +173,7 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert "the target refuses refs/heads/main" in refused.err
         assert "refs/heads/topic" in (await register(there)).refs
         await there.edit({"acme/web": {"protect": None}})
-        await here.commit("acme/web", {"a": "3"})
+        await shell.run("push-mirror retry copy")
         await both.assert_equal()
 
         # The token is revoked.
@@ -195,6 +199,31 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert len((await register(there)).refs) == 2
 
 
+async def test_a_tag_that_is_named_like_a_branch_does_not_stop_it(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        first = await both.here.commit("acme/web", {"a": "1"})
+        await both.add()
+        odd = Command(RefName("refs/tags/refs/heads/main"), ZERO_OID, first)
+        await push_to(both.there.service, RepositoryName.parse("acme/web"), [odd], by=OPERATOR)
+        second = await both.here.commit("acme/web", {"a": "2"})
+        await both.reaches("current")
+        theirs = {ref: each.oid for ref, each in (await register(both.there)).refs.items()}
+        assert theirs == {"refs/heads/main": second, odd.ref: first}
+
+
+async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        await both.here.commit("acme/web", {"a": "1"})
+        both.types(both.other.token)
+        url = f"{both.other.url}/acme/{{name}}.git".replace("//", "//root@")
+        add = f"push-mirror add copy {url} --repos 'acme/*' --refs main --refs 'v*'"
+        for line in (add, "push-mirror list"):
+            said = await both.shell.run(line)
+            assert "copy: refs/heads/v* matches no ref" in said.err
+            assert "refs/heads/main matches" not in said.err
+        await both.assert_equal()
+
+
 async def test_an_admin_manages_a_mirror_on_the_settings_page(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         here = both.here
@@ -216,6 +245,8 @@ async def test_an_admin_manages_a_mirror_on_the_settings_page(tmp_path, capsys, 
 
         (conflict,) = (await both.reaches("failing")).problems[0].conflicts
         assert "somebody else has changed refs/heads/main" in await ada.reads(SETTINGS)
+        assert (await ada.post(SETTINGS, {"do": "mirror-retry", "name": "copy"})).status == 303
+        await both.reaches("failing")
         form = {"do": "mirror-overwrite", "name": "copy", "conflicts": conflict.id}
         assert "refs/heads/main" in words(await ada.post(SETTINGS, form))
         assert (await ada.post(SETTINGS, form | {"sure": "", "token": ada.token})).status == 303

@@ -75,6 +75,7 @@ class Project:
         replacements = {
             "https://github.com": self.world.gitea.origin,
             "https://git.example.org": self.world.here.origin,
+            "acme-web": "github",
             "acme/web": self.name,
         }
         for printed, ours in replacements.items():

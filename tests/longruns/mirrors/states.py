@@ -55,6 +55,7 @@ def protected(world: World) -> str:
     assert gitea.refs(project.name)[MAIN] == before
 
     gitea.call("DELETE", f"{rules}/main")
+    world.here.cli("push-mirror retry github")
     project.assert_equal(gitea)
     return "another branch went on, and the protected one followed once it was allowed"
 
@@ -211,5 +212,6 @@ def sha256(world: World) -> str:
     here.await_problem("refs-refused", "the repository has the object format sha1")
     there.cli(f"repo delete {name} --permanent --yes")
     there.cli(f"repo create {name} --object-format sha256")
+    here.cli("push-mirror retry other")
     project.assert_equal(there)
     return "the refs and files arrived, also after the target had been created in the wrong format"

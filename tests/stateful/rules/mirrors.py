@@ -90,6 +90,23 @@ def replace_a_mirrors_token(s):
 
 
 @rule(1)
+def retry_a_refused_ref(s):
+    """A second admin may ask again."""
+    mirror, name = _current(s)
+    protected = s.cluster.other_host.protected
+    protected.add(s.model.live[name].head)
+    try:
+        _push(s)
+        time.sleep(SEND_S)
+        s.check()
+    finally:
+        protected.clear()
+    for _ in range(s.pick((1, 2))):
+        s.must("POST", f"{MIRRORS}/{mirror}/retry")
+    _cure(s, mirror)
+
+
+@rule(1)
 def move_a_ref_at_the_target(s):
     """Somebody else commits to the default branch there, or deletes another ref."""
     mirror, name = _current(s)

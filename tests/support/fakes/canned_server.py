@@ -49,6 +49,8 @@ def answering(told: Server) -> Iterator[Server]:
     class Handler(BaseHTTPRequestHandler):
         def do_GET(self) -> None:
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+            if self.headers.get("Transfer-Encoding") == "chunked":
+                body = b"".join(iter(self._chunk, b""))
             asked = Asked(self.command, self.path, dict(self.headers), body)
             told.asked.append(asked)
             status, answer, headers = told.find(asked)
@@ -59,6 +61,10 @@ def answering(told: Server) -> Iterator[Server]:
             self.wfile.write(answer if isinstance(answer, bytes) else json.dumps(answer).encode())
 
         do_POST = do_PUT = do_DELETE = do_PATCH = do_GET
+
+        def _chunk(self) -> bytes:
+            size = int(self.rfile.readline(), 16)
+            return self.rfile.read(size + 2)[:size]
 
         def log_message(self, *_: object) -> None:
             """Suppresses the request log."""

@@ -55,7 +55,13 @@ class FakeTargets:
         return int(old, 16) < int(new, 16)
 
     async def pointed_to(self, register, tips, known):
-        return set()
+        return {}
+
+    async def has_lfs_url(self, register):
+        return False
+
+    async def size(self, register, tips, known):
+        return 100 * len(set(tips).difference(known))
 
     async def push(self, register, remote, writes):
         host = self._host
@@ -123,4 +129,4 @@ class FakeMirrors:
         await self.state(by, name)
         return self._DONE
 
-    set_token = overwrite = resume = remove
+    set_token = overwrite = retry = resume = remove

@@ -265,6 +265,70 @@ async def test_a_protected_branch_does_not_hold_back_the_other_refs():
 
 
 @simulated
+async def test_a_refused_ref_is_tried_rarely_but_at_once_when_an_admin_asks():
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1)
+        cluster.other_host.protected.add(TOPIC)
+        await cluster.put(TOPIC, 2)
+        await asyncio.sleep(15)
+        cluster.other_host.protected.clear()
+        await cluster.put(MAIN, 3)
+        await asyncio.sleep(3)
+        assert cluster.theirs == {MAIN: oid(3)}
+
+        with pytest.raises(HookAbsent):
+            await cluster.service.mirrors.retry(EVE, "copy")
+        for _ in range(2):
+            await cluster.service.mirrors.retry(BOB, "copy")
+            await cluster.reaches("current", 3)
+        assert len(cluster.service.access.state.hook("hook:copy").overwrite) == 1
+
+
+@pytest.mark.parametrize("change", ["remove", "disable", "transfer", "retry"])
+@simulated
+async def test_a_running_push_ends_with_its_mirror_or_its_right_but_not_with_an_edit(change):
+    has_begun = asyncio.Event()
+
+    async def slowly(node):
+        if has_begun.is_set():
+            await asyncio.Future()
+        has_begun.set()
+        await asyncio.sleep(3)
+
+    async with MirrorCluster() as cluster:
+        await cluster.mirror("bob/*")
+        cluster.other_host.before_push = slowly
+        await cluster.put(MAIN, 1)
+        await has_begun.wait()
+        changes = {
+            "remove": lambda: cluster.service.mirrors.remove(BOB, "copy"),
+            "disable": lambda: cluster.edit({"bob": {"disabled": True}}),
+            "transfer": lambda: cluster.rename("bob/web", "eve/web"),
+            "retry": lambda: cluster.service.mirrors.retry(BOB, "copy"),
+        }
+        await changes[change]()
+        await asyncio.sleep(5)
+        assert bool(cluster.theirs) == (change == "retry")
+
+
+@simulated
+async def test_adding_a_mirror_under_a_taken_name_changes_nothing():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror()
+        before = cluster.service.access.state.hook("hook:copy")
+        with pytest.raises(HookExists, match="choose another name"):
+            await cluster.mirror("bob/*")
+        assert cluster.service.access.state.hook("hook:copy") == before
+
+
+@simulated
+async def test_a_user_name_in_the_url_needs_level_7():
+    async with MirrorCluster(level=6) as cluster:
+        with pytest.raises(RecordRefused, match="level 7"):
+            await cluster.mirror(url=WEB.replace("//", "//bob@"))
+
+
+@simulated
 async def test_a_revoked_token_is_tried_rarely_and_a_new_one_at_once():
     async with MirrorCluster() as cluster:
         await cluster.mirrored(main=1)
@@ -513,6 +577,11 @@ def test_the_access_log_shows_that_a_resumed_mirror_starts_over():
     assert list(words(paused, paused)) == []
 
 
+def test_the_access_log_does_not_show_a_retry_as_an_overwrite():
+    record = {"kind": "hook", "format": "mirror", "url": WEB, "repos": ["bob/web"]}
+    assert list(words(record, record | {"overwrite": ["0" * 19 + "1"]})) == ["tries again"]
+
+
 @simulated
 async def test_a_token_is_useless_in_a_record_with_another_url():
     async with MirrorCluster() as cluster:
@@ -589,7 +658,11 @@ async def test_a_mirror_pauses_when_its_repository_is_recovered_from_one_copy():
     [
         ("https://elsewhere.example.org/web.git", ["bob/web"], TOKEN, "mirror_targets"),
         ("https://{name}.example.org/web.git", ["bob/*"], TOKEN, "invalid URL"),
-        (f"https://bob:{TOKEN}@other.example.org/web.git", ["bob/web"], TOKEN, "no user"),
+        (f"https://bob:{TOKEN}@other.example.org/web.git", ["bob/web"], TOKEN, "no password"),
+        (f"https://{TOKEN}@other.example.org/web.git", ["bob/web"], TOKEN, "no password or token"),
+        ("https://other.example.org@elsewhere.example.org/a", ["bob/web"], TOKEN, "mirror_targets"),
+        ("ssh://git@other.example.org/web.git", ["bob/web"], TOKEN, "only over HTTPS"),
+        ("git@other.example.org:web.git", ["bob/web"], TOKEN, "only over HTTPS"),
         (f"{WEB}?x", ["bob/web"], TOKEN, "query"),
         (WEB, ["bob/*"], TOKEN, "needs {name}"),
         (WEB, ["bob/web"], f"{TOKEN}\nX: y", "without spaces"),

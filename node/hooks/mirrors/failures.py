@@ -1,0 +1,236 @@
+"""Remembers which refs and large files of one repository have failed, and decides when each is
+tried again. This module does no I/O, and callers pass in the time.
+
+Most hosts refuse a whole push for one ref, and say only in prose whether its name or its history
+is the reason. Refs that have failed together are therefore split, until each has arrived or has
+failed alone. Two budgets limit the waste, and an accepted push uses neither:
+
+- The budget of pushes limits the number of failed attempts.
+- The budget of bytes limits how often refused history is uploaded, under whichever ref.
+
+Only the sender remembers this. Another node, or a changed record, begins afresh.
+"""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass
+from math import inf
+from os.path import commonprefix
+
+from node.common.bounded_dict import BoundedDict
+from node.ports.mirrors import MirrorFailed, RefWrite
+from node.protocol.model.ids import ZERO_OID, Digest, Oid
+
+PAUSE_S_MIN = 10.0
+PAUSE_S_MAX = 1800.0
+"""Also the time in which the budget of bytes allows one upload of all refused history."""
+SMALL_BYTES = 16 * 1024
+"""A push of this size costs little more than an empty one, so it counts only as a push."""
+PUSHES_MAX = 32
+PUSH_EVERY_S = 30.0
+"""The budget of pushes holds ``PUSHES_MAX``, and gains one in this time."""
+SEARCH_COST = 0.05
+"""The part of a push that an attempt costs if it has only searched the history here."""
+PIECE_BYTES = 500 * 1024**2
+"""GitHub accepts 2 GiB in one push. A piece is measured as it is stored, and grows if the bases of
+its deltas are in other pieces."""
+FILES_MAX = 1000
+
+
+@dataclass(slots=True)
+class FailedRef:
+    write: RefWrite
+    first_at: float
+    piece_bytes: int
+    error: MirrorFailed | None = None
+    """``None`` if the ref was not tried, because it may share history with a refused one."""
+    group: str = ""
+    """Refs with the same value are tried together. It is the name of the first of them."""
+    attempts: int = 0
+    is_alone: bool = False
+    """Whether it has failed by itself, so that the error is certainly its own."""
+    refused: Oid = ZERO_OID
+    """The last value that was pushed in vain."""
+    size_bytes: int = 0
+    missing: Collection[Digest] = ()
+    """The large files of its history that the repository lacks."""
+    again_at: float = -inf
+
+    @property
+    def is_large(self) -> bool:
+        return self.size_bytes > SMALL_BYTES
+
+
+@dataclass(frozen=True, slots=True)
+class FailedFile:
+    error: MirrorFailed
+    path: str
+    first_at: float
+    again_at: float
+
+
+class Failures:
+    def __init__(self) -> None:
+        self.refs: dict[str, FailedRef] = {}
+        self.files = BoundedDict[Digest, FailedFile](FILES_MAX)
+        self._pushes_full_at = -inf
+        self._bytes_full_at = -inf
+        """Each budget is kept as the time at which it is full again."""
+
+    def next_group(self, writes: Mapping[str, RefWrite], head: str, now: float) -> list[RefWrite]:
+        """Returns the failed writes to try together now, if any."""
+
+        def rank(each: FailedRef) -> tuple[float, ...]:
+            # The smallest history is the least likely to contain what was refused.
+            turn = (each.again_at, each.size_bytes) if each.is_large else (each.attempts,)
+            return each.write.ref != head, each.is_large, *turn
+
+        failed = [each for ref, each in self.refs.items() if ref in writes]
+        due = [each for each in failed if self._is_due(each, head, now)]
+        if not due:
+            return []
+        group = min(due, key=rank).group
+        return sorted(writes[each.write.ref] for each in due if each.group == group)
+
+    def refused_values(self, *, alone: bool) -> set[Oid]:
+        """Returns the values that were pushed in vain, or only those that were pushed alone."""
+        values = {each.refused for each in self.refs.values() if each.is_alone or not alone}
+        return values - {ZERO_OID}
+
+    def piece_bytes(self, writes: Sequence[RefWrite]) -> int:
+        limits = (self.refs[each.ref].piece_bytes for each in writes if each.ref in self.refs)
+        return min(limits, default=PIECE_BYTES)
+
+    def has_pushes(self, now: float) -> bool:
+        return self._pushes_full_at - now <= (PUSHES_MAX - 1) * PUSH_EVERY_S
+
+    def is_file_paused(self, file: Digest, now: float) -> bool:
+        return file in self.files and now < self.files[file].again_at
+
+    def on_accepted(self, write: RefWrite, now: float) -> None:
+        if self.refs.pop(write.ref, None):
+            self._spend_pushes(-2 * SEARCH_COST, now)
+
+    def on_extended(self, write: RefWrite) -> None:
+        """Notes that a failed branch has more commits, and so still has what was refused."""
+        failed = self.refs[write.ref]
+        failed.write = write
+        if not failed.is_large:
+            failed.again_at = -inf
+
+    def on_held(self, writes: Sequence[RefWrite], size_bytes: int, now: float) -> None:
+        """Notes that these writes were not tried, because they would repeat refused history."""
+        first, *others = self._split(writes, now)
+        if not others:
+            first.size_bytes = size_bytes
+            if not first.is_alone:
+                first.piece_bytes = min(each.piece_bytes for each in self.refs.values())
+        self._spend_pushes(SEARCH_COST, now)
+
+    def on_failed(
+        self, errors: Mapping[RefWrite, MirrorFailed], attempt: "Attempt", now: float
+    ) -> None:
+        """Notes which writes of an attempt have failed."""
+        for failed in self._split(sorted(errors), attempt.began_at):
+            error = errors[failed.write]
+            failed.error = error
+            failed.attempts += 1
+            failed.piece_bytes = attempt.piece_bytes
+            failed.is_alone = len(attempt.writes) == 1
+            if attempt.size_bytes:
+                failed.refused = failed.write.new
+            if failed.is_alone:
+                failed.size_bytes = attempt.size_bytes
+                failed.missing = attempt.missing
+                failed.again_at = now + _pause_s_of(failed, error, now)
+            if failed.is_large:
+                self._spend_bytes(attempt.repeated_share, now)
+        is_for_file = any(error.file for error in errors.values())
+        self._spend_pushes(SEARCH_COST if is_for_file else 1, now)
+
+    def on_file_failed(self, error: MirrorFailed, path: str, began_at: float, now: float) -> None:
+        assert error.file
+        earlier = self.files.get(error.file)
+        first_at = earlier.first_at if earlier else began_at
+        self.files[error.file] = FailedFile(error, path, first_at, now + _pause_s(now - first_at))
+        self._spend_pushes(1, now)
+
+    def _is_due(self, failed: FailedRef, head: str, now: float) -> bool:
+        own_error = failed.error if failed.is_alone else None
+        is_head = failed.write.ref == head
+        if now < failed.again_at:
+            return False
+        if own_error and own_error.file and self.is_file_paused(own_error.file, now):
+            return False
+        if not failed.is_large:
+            return is_head or self.has_pushes(now)
+        if own_error and own_error.cause.is_transient:
+            return True
+        # Retries leave one upload for the default branch, and for refs that may be acceptable.
+        reserve_s = PAUSE_S_MAX if is_head or not own_error else 0.0
+        return self._bytes_full_at <= now + reserve_s
+
+    def _split(self, writes: Sequence[RefWrite], now: float) -> list[FailedRef]:
+        """Records sorted writes as two groups."""
+        new = [each for each in writes if each.ref not in self.refs]
+        for write in new:
+            self.refs[write.ref] = FailedRef(write, now, PIECE_BYTES)
+        # New refs bring their own pushes, so that they do not wait for the older ones' retries.
+        self._spend_pushes(-min(2 * len(new), PUSHES_MAX), now)
+
+        boundary = _boundary([each.ref for each in writes])
+        for group in (writes[:boundary], writes[boundary:]):
+            for write in group:
+                self.refs[write.ref].group = group[0].ref
+        return [self.refs[each.ref] for each in writes]
+
+    def _spend_pushes(self, count: float, now: float) -> None:
+        full_at = max(self._pushes_full_at, now) + count * PUSH_EVERY_S
+        self._pushes_full_at = min(full_at, now + PUSHES_MAX * PUSH_EVERY_S)
+
+    def _spend_bytes(self, share: float, now: float) -> None:
+        if share:
+            self._bytes_full_at = max(self._bytes_full_at, now) + share * PAUSE_S_MAX
+        else:
+            self._bytes_full_at = max(self._bytes_full_at, now + PAUSE_S_MAX)
+
+
+@dataclass(slots=True)
+class Attempt:
+    """One attempt to write some refs together."""
+
+    writes: Sequence[RefWrite]
+    began_at: float
+    piece_bytes: int
+    size_bytes: int = 0
+    """The size of the history that the target lacks, once a push of it has failed."""
+    repeated_share: float = 0.0
+    """The part of all refused history that it uploads again."""
+    missing: Collection[Digest] = ()
+
+    @property
+    def tips(self) -> set[Oid]:
+        return {each.new for each in self.writes} - {ZERO_OID}
+
+
+def _pause_s(failing_s: float) -> float:
+    """Allows four attempts in the first hour, and two in each later one."""
+    return min(PAUSE_S_MIN + 15 * failing_s, PAUSE_S_MAX)
+
+
+def _pause_s_of(failed: FailedRef, error: MirrorFailed, now: float) -> float:
+    failing_s = now - failed.first_at
+    if error.file:
+        return 0.0  # the file has its own pause
+    if not error.cause.is_transient:
+        return PAUSE_S_MAX if failed.is_large else _pause_s(failing_s)
+    return _pause_s(failing_s) if failed.is_large else min(1 + failing_s, PAUSE_S_MAX)
+
+
+def _boundary(refs: Sequence[str]) -> int:
+    """Returns where sorted names differ most, because hosts protect refs by their prefixes."""
+
+    def rank(at: int) -> tuple[int, int]:
+        shared = commonprefix([refs[at - 1], refs[at]])  # noqa: RUF071
+        return len(shared), abs(2 * at - len(refs))
+
+    return min(range(1, len(refs)), key=rank, default=0)
