@@ -136,6 +136,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("DELETE", "/-/push-mirrors/{mirror}"): ANYBODY,
     ("PUT", "/-/push-mirrors/{mirror}/token"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/retry"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
     ("GET", "/-/copies"): ADMIN,
     ("GET", "/-/copies/{owner}/{repo}"): ADMIN,

@@ -408,6 +408,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.UNFINISHED_RUNS, "recording an unfinished run", record.unfinished
     if isinstance(record, Hook):
         yield Feature.PUSH_MIRRORS, "a push mirror", record.is_mirror
+        yield Feature.MIRROR_USERS, "a user name in a mirror's URL", record.user
         yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
         yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"

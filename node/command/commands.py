@@ -121,6 +121,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             list="hooks.push_mirrors:show_list",
             token="hooks.push_mirrors:set_token",
             overwrite="hooks.push_mirrors:overwrite",
+            retry="hooks.push_mirrors:retry",
             resume="hooks.push_mirrors:resume",
             remove="hooks.push_mirrors:remove",
         ),

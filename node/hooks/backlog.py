@@ -231,11 +231,11 @@ class Backlog:
         if waiting is None:  # another node has finished the update
             return
         self.failures[repository] = (failure, now)
-        if failure.cause.concerns_repository:
+        if failure.concerns_repository:
             self.accepted()
             self.failed(repository, str(failure), now)
             self._resting[repository] = now + PAUSE_S
-            waiting.paused_up_to = version
+            waiting.paused_up_to = -inf if failure.has_more else version
         else:
             self.refused(repository, str(failure), now)
             waiting.paused_up_to = inf

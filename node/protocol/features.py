@@ -68,6 +68,7 @@ class Feature(Enum):
     PUSH_MIRRORS = 6, "push mirrors"
 
     BUCKET_ACCESS = 7, "a role, a private CA or a virtual host in a backup schedule"
+    MIRROR_USERS = 7, "a user name in the URL of a push mirror"
     DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
     RESTORED_ACCESS = 7, "giving a restored backup schedule the credentials of the restore"
     RECORD_ARCHIVES = 7, "moving old access records out of the packs"

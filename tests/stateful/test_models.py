@@ -54,6 +54,7 @@ def test_a_push_mirror_outlasts_faults_and_the_loss_of_the_cluster():
         "remove_mirror:1",
         "restore:1",
         "replace_a_mirrors_token:1",
+        "retry_a_refused_ref:1",
         "lose_all_disks:1",
         "resume_mirror:2",
         "undelete:1",

@@ -145,6 +145,7 @@ TABLE = {
     ("DELETE", "/-/push-mirrors/{mirror}"): ANYBODY,
     ("PUT", "/-/push-mirrors/{mirror}/token"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/overwrite"): ANYBODY,
+    ("POST", "/-/push-mirrors/{mirror}/retry"): ANYBODY,
     ("POST", "/-/push-mirrors/{mirror}/resume"): ANYBODY,
     ("GET", "/-/copies"): ROOTS,
     ("GET", "/-/copies/{owner}/{repo}"): ROOTS,

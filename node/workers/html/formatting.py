@@ -16,6 +16,7 @@ from typing import Any
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
+from node.common.text.wording import duration
 from node.workers.charsets import INVISIBLE, visible
 from node.workers.html.job import PageJob
 from node.workers.links import Links, fits
@@ -50,6 +51,7 @@ def environment(*folders: Path) -> Environment:
         "size": size,
         "number": number,
         "counted": counted,
+        "duration": duration,
     }
     made.filters |= {
         "numbered": numbered,

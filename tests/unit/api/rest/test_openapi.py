@@ -103,6 +103,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("DELETE", "/-/push-mirrors/{mirror}"),
         ("PUT", "/-/push-mirrors/{mirror}/token"),
         ("POST", "/-/push-mirrors/{mirror}/overwrite"),
+        ("POST", "/-/push-mirrors/{mirror}/retry"),
         ("POST", "/-/push-mirrors/{mirror}/resume"),
         ("GET", f"{one}/access"),
     }
