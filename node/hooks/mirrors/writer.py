@@ -130,19 +130,19 @@ class Writer:
         try:
             if await self._hold_if_repeated(attempt):
                 return
-            errors = await self._write(attempt)
+            failed = await self._write(attempt)
         except ReadUnavailable:
             raise
         except NodeError as error:
             message = f"its history cannot be read here ({error}); run: gitquorum doctor"
-            errors = dict.fromkeys(writes, MirrorFailed(Cause.NODE_FAILED, message))
+            failed = dict.fromkeys(writes, MirrorFailed(Cause.NODE_FAILED, message))
 
         for write in writes:
-            if write not in errors:
+            if write not in failed:
                 del self.left[write.ref]
                 self._failures.on_accepted(write, self._now())
-        if errors:
-            self._failures.on_failed(errors, attempt, self._now())
+        if failed:
+            self._failures.on_failed(failed, attempt, self._now())
 
     async def _hold_if_repeated(self, attempt: Attempt) -> bool:
         """Refused history is uploaded again only for a single ref, when the budget of bytes has
@@ -175,16 +175,16 @@ class Writer:
         if error:
             return dict.fromkeys(attempt.writes, error)
 
-        errors = await self._push_in_pieces(attempt)
-        written = {each.new for each in attempt.writes if each not in errors} - {ZERO_OID}
+        failed = await self._push_in_pieces(attempt)
+        written = {each.new for each in attempt.writes if each not in failed} - {ZERO_OID}
         if written:
             self.missing |= missing
             self._known |= written
             self._with_files |= written
-        if errors and attempt.tips:
+        if failed and attempt.tips:
             attempt.missing = missing.keys()
             attempt.size_bytes = await self._size(attempt.tips)
-        return errors
+        return failed
 
     async def _upload_all(
         self, names: Collection[Digest], paths: Mapping[Digest, str]
@@ -222,14 +222,14 @@ class Writer:
         piece = await self._next_piece(attempt)
         while True:
             writes = [RefWrite(PIECE_PREFIX + piece, ZERO_OID, piece)] if piece else attempt.writes
-            errors = await self._push(writes)
-            if piece and not errors:
+            failed = await self._push(writes)
+            if piece and not failed:
                 self._known.add(piece)
                 self._pieces.add(piece)
                 piece = await self._next_piece(attempt)
                 continue
 
-            error = errors.get(writes[0])
+            error = failed.get(writes[0])
             if error and error.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE and attempt.tips:
                 size = await self._size({piece} if piece else attempt.tips)
                 attempt.piece_bytes = min(attempt.piece_bytes, max(size // 2, SMALL_BYTES))
@@ -240,7 +240,7 @@ class Writer:
                     continue
             elif piece:  # the target may refuse temporary refs, and accept the whole push later
                 attempt.piece_bytes = PIECE_BYTES
-            return dict.fromkeys(attempt.writes, error) if piece and error else errors
+            return dict.fromkeys(attempt.writes, error) if piece and error else failed
 
     async def _next_piece(self, attempt: Attempt) -> Oid | None:
         is_reduced = attempt.piece_bytes < PIECE_BYTES
