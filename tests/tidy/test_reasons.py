@@ -17,7 +17,7 @@ ADAPTERS = {
         "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py "
         "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
         "node/maintenance/repair/read_repair.py node/workers/objects/merge.py api/web/downloads.py "
-        "node/command/local/git_credentials.py"
+        "node/command/local/git_credentials.py node/storage/git/outgoing.py"
     ),
     "those of SQLite, Docker and graphql-core": (
         "node/storage/journal/errors.py node/command/local/docker.py "

@@ -29,6 +29,9 @@ EXCEPTIONS = {
         "node/workers/objects/builder.py node/command/cluster/selfcheck.py "
         "node/command/drill/load.py node/command/drill/push.py"
     ),
+    "the expiry of another host's address, which is then asked for again": (
+        "node/hooks/mirrors/lfs_batch.py"
+    ),
     "a unique name": (
         "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py "
         "node/storage/reset.py node/command/drill/drill.py"

@@ -90,7 +90,7 @@ ELSEWHERE = {
         "take the name of a new admin or of a hook",
     ),
     **dict.fromkeys(
-        ("push-mirror token", "push-mirror resume", "push-mirror remove"),
+        ("push-mirror token", "push-mirror retry", "push-mirror resume", "push-mirror remove"),
         "take the name of a mirror",
     ),
     "init": "takes the name of a new cluster",
