@@ -15,11 +15,10 @@ import pytest
 
 from node.hooks.mirrors.targets import HttpTargets
 from node.ports.mirrors import DataStamp
-from node.protocol.model.ids import ZERO_OID, Digest, RefName
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
-from node.service.write.command import Command
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, push_to, stream
@@ -202,13 +201,13 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
 async def test_a_tag_that_is_named_like_a_branch_does_not_stop_it(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         first = await both.here.commit("acme/web", {"a": "1"})
+        git("tag", "refs/heads/main", first, cwd=both.here.client("acme/web"))
+        await both.here.push("acme/web")
         await both.add()
-        odd = Command(RefName("refs/tags/refs/heads/main"), ZERO_OID, first)
-        await push_to(both.there.service, RepositoryName.parse("acme/web"), [odd], by=OPERATOR)
         second = await both.here.commit("acme/web", {"a": "2"})
         await both.reaches("current")
         theirs = {ref: each.oid for ref, each in (await register(both.there)).refs.items()}
-        assert theirs == {"refs/heads/main": second, odd.ref: first}
+        assert theirs == {"refs/heads/main": second, "refs/tags/refs/heads/main": first}
 
 
 async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, monkeypatch):
