@@ -6,12 +6,15 @@ value that it has seen. A sender that is overtaken by another loses its leases.
 
 A lease cannot tell whether a ref has returned to its value in the meantime. An update looks for
 that case when it has written, and then writes the newer value at once.
+
+The default branch can overtake a slow update. It takes the same steps, but moves no cursor.
 """
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import dataclass
 from functools import partial
 
 from node.access import hook_rights
@@ -26,7 +29,14 @@ from node.hooks.backlog import id_of
 from node.hooks.delivery import WRITE_OUT_S, AccessRecords, Superseded
 from node.hooks.events import EventHistory
 from node.hooks.mirrors.failures import Failures
-from node.hooks.mirrors.history import NO_PROGRESS, MirrorHistory, Progress, Span, selection_of
+from node.hooks.mirrors.history import (
+    NO_PROGRESS,
+    MirrorHistory,
+    Progress,
+    Selection,
+    Span,
+    selection_of,
+)
 from node.hooks.mirrors.plan import Permits, Plan, plan_of
 from node.hooks.mirrors.problems import Problems
 from node.hooks.mirrors.writer import Writer
@@ -34,7 +44,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.ports.stored import Stored, as_bytes
-from node.protocol.model.ids import Digest, RefName, RepoId
+from node.protocol.model.ids import Digest, Oid, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.model.register import Register
@@ -49,6 +59,24 @@ REMEMBERED_MAX = 1000
 """The number of unfinished updates whose progress a node remembers."""
 
 Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
+
+
+@dataclass(slots=True)
+class Update:
+    """What an update has read on both sides, and what it is going to write."""
+
+    name: str
+    mirror: Hook
+    remote: Remote
+    theirs: Mapping[str, Oid]
+    register: Register
+    progress: Progress
+    span: Span
+    permits: Permits
+    is_unsent: Selection
+    plan: Plan
+    newest: Register
+    """The last state whose default branch has had its turn."""
 
 
 class MirrorDelivery:
@@ -164,8 +192,56 @@ class MirrorDelivery:
         raise Superseded
 
     async def _update(self, name: str, mirror: Hook, seen: Register, taken: int) -> int | None:
-        """Returns the version that was sent, or ``None`` if a lease may have let an old value
-        pass."""
+        """Returns the version that was sent, or ``None`` if another pass must follow."""
+        update = await self._prepare(name, mirror, seen, taken)
+        register, remote, plan = update.register, update.remote, update.plan
+        failures = self._failures_of(mirror, register, remote)
+        writer = self._writer(update, failures)
+        await writer.send_refs(plan.writes)
+        written = [each for each in plan.writes if each.ref not in writer.left]
+        if await self._has_returned(register, written):
+            return None
+
+        history = self._history(mirror, register)
+        owed = await self._owed_files(register, plan, history, update.span)
+        owed = await writer.send_files({**update.progress.owed, **writer.missing, **owed})
+        for file in await history.optional([each for each in owed if each not in register.files]):
+            del owed[file]
+        if writer.left and not failures.refs:
+            return None  # the default branch had failed, and has arrived by overtaking
+
+        key = _progress_key(name, mirror, register, taken)
+        version = register.position.version
+        left = frozenset((*writer.left, *(each.ref for each in plan.conflicts)))
+        if not (left or owed):
+            self._progress.pop(key, None)
+            return version
+        unsent = frozenset(filter(update.is_unsent, left))
+        self._progress[key] = Progress(version, left, unsent, owed)
+        shown = self._access.state.lists.shown(register)
+        problems = Problems(remote.mirror, shown, register, failures)
+        error = problems.error(plan.conflicts, update.permits, owed)
+        error.has_more = writer.has_more
+        raise error
+
+    async def _overtake(self, slow: Update, failures: Failures) -> None:
+        """Sends the default branch beside a slow update, if it has moved or its retry is due."""
+        name, seen, head = slow.name, slow.register, slow.register.head
+        present = (await self._replicas.get(seen.repository)).register
+        has_moved = present.refs.get(head) != slow.newest.refs.get(head)
+        if present.head != head or not (has_moved or failures.is_head_due(head, self._clock.now())):
+            return
+        mirror = self._check_running(name, slow.mirror, seen.repository)
+        for _ in range(PASSES_MAX):
+            update = await self._prepare(name, mirror, seen, slow.permits.cursor)
+            if (update.register.head, update.remote.url) != (head, slow.remote.url):
+                raise Superseded
+            written = await self._writer(update, failures).send_head(update.plan.writes)
+            if not await self._has_returned(update.register, written):
+                slow.newest = update.register
+                return
+
+    async def _prepare(self, name: str, mirror: Hook, seen: Register, taken: int) -> Update:
         repository = seen.repository
         remote = self._remote(name, mirror, seen)
         object_format = None if seen.takes_any_format else seen.object_format
@@ -173,8 +249,7 @@ class MirrorDelivery:
         register = await self._read(name, mirror, seen, remote)
         version = register.position.version
 
-        key = (id_of(name, mirror), repository, taken, register.deleted_at_version)
-        progress = self._progress.get(key, NO_PROGRESS)
+        progress = self._progress.get(_progress_key(name, mirror, register, taken), NO_PROGRESS)
         history = self._history(mirror, register)
         start = taken or await history.past.version_at(mirror.since, version)
         span = await history.span(
@@ -194,39 +269,33 @@ class MirrorDelivery:
         )
         plan = await offloaded(register.refs, planning)
         await self._find_fast_forwards(register, plan)
-
-        failures = self._failures_of(mirror, register, remote)
-        writer = Writer(
-            edges=self._edges.mirrors,
-            register=register,
+        return Update(
+            name=name,
+            mirror=mirror,
             remote=remote,
             theirs=theirs,
-            with_files=plan.known,
+            register=register,
+            progress=progress,
+            span=span,
+            permits=permits,
+            is_unsent=is_unsent,
+            plan=plan,
+            newest=register,
+        )
+
+    def _writer(self, update: Update, failures: Failures) -> Writer:
+        return Writer(
+            edges=self._edges.mirrors,
+            register=update.register,
+            remote=update.remote,
+            theirs=update.theirs,
+            with_files=update.plan.known,
             failures=failures,
             read=self._read_file,
-            check=partial(self._check, name, mirror, repository),
+            check=partial(self._check, update.name, update.mirror, update.register.repository),
+            overtake=partial(self._overtake, update, failures),
             now=self._clock.now,
         )
-        await writer.send_refs(plan.writes)
-        written = [each for each in plan.writes if each.ref not in writer.left]
-        if await self._has_returned(register, written):
-            return None
-
-        owed = await self._owed_files(register, plan, history, span)
-        owed = await writer.send_files({**progress.owed, **writer.missing, **owed})
-        for file in await history.optional([each for each in owed if each not in register.files]):
-            del owed[file]
-
-        left = frozenset((*writer.left, *(each.ref for each in plan.conflicts)))
-        if not (left or owed):
-            self._progress.pop(key, None)
-            return version
-        self._progress[key] = Progress(version, left, frozenset(filter(is_unsent, left)), owed)
-        shown = self._access.state.lists.shown(register)
-        problems = Problems(remote.mirror, shown, register, failures)
-        error = problems.error(plan.conflicts, permits, owed)
-        error.has_more = writer.has_more
-        raise error
 
     def _failures_of(self, mirror: Hook, register: Register, remote: Remote) -> Failures:
         """Failures count only for one record and one target, so an admin's change ends them."""
@@ -315,14 +384,15 @@ class MirrorDelivery:
         is_live = access.lists.is_live(repository)
         return is_live and name in hook_rights.covering(access, repository, 0)
 
-    def _check_running(self, name: str, mirror: Hook, repository: RepoId) -> None:
+    def _check_running(self, name: str, mirror: Hook, repository: RepoId) -> Hook:
         """Raises if a running transfer must be broken off. It outlasts an edit of the mirror, and a
-        time in which the rights are unknown."""
+        time in which the rights are unknown. Returns the mirror's present record."""
         present = self._access.state.hook(name)
         if present is None or (present.since, present.url) != (mirror.since, mirror.url):
             raise Superseded
         with suppress(ReadUnavailable):
             self._check(name, present, repository)
+        return present
 
     def _check(self, name: str, mirror: Hook, repository: RepoId) -> None:
         """Raises unless this node's records still let the mirror send the repository."""
@@ -351,6 +421,12 @@ class MirrorDelivery:
     def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes, None]:
         assert self._download is not None, "the runtime sets it before it starts"
         return as_bytes(self._download(file, 0))
+
+
+def _progress_key(
+    name: str, mirror: Hook, register: Register, taken: int
+) -> tuple[str, RepoId, int, int]:
+    return id_of(name, mirror), register.repository, taken, register.deleted_at_version
 
 
 def _paused(mirror: str, what: str, restore: str = "") -> MirrorFailed:

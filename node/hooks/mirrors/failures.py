@@ -49,7 +49,9 @@ class FailedRef:
     is_alone: bool = False
     """Whether it has failed by itself, so that the error is certainly its own."""
     refused: Oid = ZERO_OID
-    """The last value that was pushed in vain."""
+    """The last value that was pushed in vain, or the one that has replaced it in a rewrite."""
+    is_rewritten: bool = False
+    """Whether a part of its history was replaced after its last attempt."""
     size_bytes: int = 0
     missing: Collection[Digest] = ()
     """The large files of its history that the repository lacks."""
@@ -58,6 +60,11 @@ class FailedRef:
     @property
     def is_large(self) -> bool:
         return self.size_bytes > SMALL_BYTES
+
+    @property
+    def is_transient(self) -> bool:
+        """Whether it has failed by itself, for a cause that usually ends without a person."""
+        return self.is_alone and self.error is not None and self.error.cause.is_transient
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +91,7 @@ class Failures:
             turn = (each.again_at, each.size_bytes) if each.is_large else (each.attempts,)
             return each.write.ref != head, each.is_large, *turn
 
-        failed = [each for ref, each in self.refs.items() if ref in writes]
+        failed = [each for ref, each in self.refs.items() if writes.get(ref) == each.write]
         due = [each for each in failed if self._is_due(each, head, now)]
         if not due:
             return []
@@ -103,12 +110,22 @@ class Failures:
     def has_pushes(self, now: float) -> bool:
         return self._pushes_full_at - now <= (PUSHES_MAX - 1) * PUSH_EVERY_S
 
+    def is_head_due(self, head: str, now: float) -> bool:
+        return head in self.refs and self._is_due(self.refs[head], head, now)
+
     def is_file_paused(self, file: Digest, now: float) -> bool:
         return file in self.files and now < self.files[file].again_at
 
     def on_accepted(self, write: RefWrite, now: float) -> None:
-        if self.refs.pop(write.ref, None):
-            self._spend_pushes(-2 * SEARCH_COST, now)
+        failed = self.refs.pop(write.ref, None)
+        if failed is None:
+            return
+        self._spend_pushes(-2 * SEARCH_COST, now)
+        if failed.error and failed.is_large:
+            # The refs that were held may have waited for this history, so they are measured again.
+            for each in self.refs.values():
+                if not each.is_alone:
+                    each.size_bytes = 0
 
     def on_extended(self, write: RefWrite) -> None:
         """Notes that a failed branch has more commits, and so still has what was refused."""
@@ -116,6 +133,15 @@ class Failures:
         failed.write = write
         if not failed.is_large:
             failed.again_at = -inf
+
+    def on_rewritten(self, write: RefWrite, now: float) -> None:
+        """Notes that a failed ref has kept only a part of its history, which may be acceptable."""
+        failed = self.refs[write.ref]
+        failed.write = write
+        failed.refused = write.new
+        failed.is_rewritten = True
+        if not failed.is_transient:
+            failed.again_at = min(failed.again_at, now)
 
     def on_held(self, writes: Sequence[RefWrite], size_bytes: int, now: float) -> None:
         """Notes that these writes were not tried, because they would repeat refused history."""
@@ -132,7 +158,9 @@ class Failures:
         """Notes which writes of an attempt have failed."""
         for failed in self._split(sorted(errors), attempt.began_at):
             error = errors[failed.write]
+            is_same_outage = failed.is_transient and error.cause.is_transient
             failed.error = error
+            failed.is_rewritten = False
             failed.attempts += 1
             failed.piece_bytes = attempt.piece_bytes
             failed.is_alone = len(attempt.writes) == 1
@@ -142,7 +170,7 @@ class Failures:
                 failed.size_bytes = attempt.size_bytes
                 failed.missing = attempt.missing
                 failed.again_at = now + _pause_s_of(failed, error, now)
-            if failed.is_large:
+            if failed.is_large and not is_same_outage:
                 self._spend_bytes(attempt.repeated_share, now)
         is_for_file = any(error.file for error in errors.values())
         self._spend_pushes(SEARCH_COST if is_for_file else 1, now)
@@ -151,7 +179,8 @@ class Failures:
         assert error.file
         earlier = self.files.get(error.file)
         first_at = earlier.first_at if earlier else began_at
-        self.files[error.file] = FailedFile(error, path, first_at, now + _pause_s(now - first_at))
+        again_at = now + _pause_s(error, now - first_at)
+        self.files[error.file] = FailedFile(error, path, first_at, again_at)
         self._spend_pushes(1, now)
 
     def _is_due(self, failed: FailedRef, head: str, now: float) -> bool:
@@ -163,10 +192,10 @@ class Failures:
             return False
         if not failed.is_large:
             return is_head or self.has_pushes(now)
-        if own_error and own_error.cause.is_transient:
+        if failed.is_transient:
             return True
         # Retries leave one upload for the default branch, and for refs that may be acceptable.
-        reserve_s = PAUSE_S_MAX if is_head or not own_error else 0.0
+        reserve_s = PAUSE_S_MAX if is_head or failed.is_rewritten or not own_error else 0.0
         return self._bytes_full_at <= now + reserve_s
 
     def _split(self, writes: Sequence[RefWrite], now: float) -> list[FailedRef]:
@@ -212,9 +241,10 @@ class Attempt:
         return {each.new for each in self.writes} - {ZERO_OID}
 
 
-def _pause_s(failing_s: float) -> float:
-    """Allows four attempts in the first hour, and two in each later one."""
-    return min(PAUSE_S_MIN + 15 * failing_s, PAUSE_S_MAX)
+def _pause_s(error: MirrorFailed, failing_s: float) -> float:
+    """The pause doubles during an outage. A refusal gets four attempts in the first hour."""
+    growth = 1 if error.cause.is_transient else 15
+    return min(PAUSE_S_MIN + growth * failing_s, PAUSE_S_MAX)
 
 
 def _pause_s_of(failed: FailedRef, error: MirrorFailed, now: float) -> float:
@@ -222,8 +252,8 @@ def _pause_s_of(failed: FailedRef, error: MirrorFailed, now: float) -> float:
     if error.file:
         return 0.0  # the file has its own pause
     if not error.cause.is_transient:
-        return PAUSE_S_MAX if failed.is_large else _pause_s(failing_s)
-    return _pause_s(failing_s) if failed.is_large else min(1 + failing_s, PAUSE_S_MAX)
+        return PAUSE_S_MAX if failed.is_large else _pause_s(error, failing_s)
+    return _pause_s(error, failing_s) if failed.is_large else min(1 + failing_s, PAUSE_S_MAX)
 
 
 def _boundary(refs: Sequence[str]) -> int:

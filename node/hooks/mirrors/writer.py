@@ -3,12 +3,19 @@
 The default branch goes first, then the other refs that have not failed, and then those that
 ``failures.py`` wants to try again. Each group of refs is preceded by its own large files, and by
 the pieces of its history if that is long. A failure holds back only its group.
+
+A slow transfer looks like a stalled one, so neither is broken off for the default branch. That
+branch overtakes it instead, with a writer of its own.
 """
 
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+import asyncio
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from http import HTTPStatus
+from typing import TypeVar
 
-from node.hooks.mirrors.failures import PIECE_BYTES, SMALL_BYTES, Attempt, Failures
+from node.common.tasks import cancel_all
+from node.hooks.mirrors.failures import PIECE_BYTES, SMALL_BYTES, Attempt, FailedRef, Failures
 from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed, ReadFile, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
@@ -22,8 +29,13 @@ FILES_PER_BATCH = 100
 REFS_PER_PUSH = 500
 RETRYING_S = 2.0
 """An update begins no further retry after this time, so that newer pushes can go ahead."""
+OVERTAKE_S = 2.0
+"""How often the default branch may overtake a transfer for other refs."""
+OVERTAKE_PAUSE_S = 30.0
+"""The pause after that has failed because of the whole target, or of this node."""
 
 Errors = dict[RefWrite, MirrorFailed]
+T = TypeVar("T")
 
 
 class Writer:
@@ -41,10 +53,12 @@ class Writer:
         failures: Failures,
         read: ReadFile,
         check: Callable[[], None],
+        overtake: Callable[[], Awaitable[None]],
         now: Callable[[], float],
     ) -> None:
         """``with_files`` has the values whose large files an earlier update has sent. ``check`` is
-        called before each push and each batch of files, and raises if the update must stop."""
+        called before each push and each batch of files, and raises if the update must stop.
+        ``overtake`` is called during slow transfers, and sends the default branch if it is due."""
         self.left: dict[str, RefWrite] = {}
         """The writes that the target has not accepted."""
         self.missing: dict[Digest, str] = {}
@@ -60,14 +74,28 @@ class Writer:
         self._failures = failures
         self._read = read
         self._check = check
+        self._overtake = overtake
         self._now = now
+        self._their_refs = set(theirs)
         self._pieces = {oid for ref, oid in theirs.items() if ref == PIECE_PREFIX + oid}
 
     async def send_refs(self, writes: Sequence[RefWrite]) -> None:
-        await self._forget_outdated({each.ref: each for each in (*writes, *self._cleanup())})
+        by_ref = {each.ref: each for each in (*writes, *self._cleanup())}
+        for ref, failed in list(self._failures.refs.items()):
+            await self._review(failed, by_ref.get(ref))
         await self._send(writes)
         if not self.left:
             await self._send(self._cleanup())
+
+    async def send_head(self, writes: Sequence[RefWrite]) -> list[RefWrite]:
+        """Sends only the default branch, while another writer sends the rest.
+        Returns what it has written."""
+        head = self._register.head
+        by_ref = {each.ref: each for each in writes if each.ref == head}
+        if failed := self._failures.refs.get(head):
+            await self._review(failed, by_ref.get(head))
+        await self._send(list(by_ref.values()))
+        return [] if self.left else list(by_ref.values())
 
     async def send_files(self, paths: Mapping[Digest, str]) -> dict[Digest, str]:
         """Uploads large files for which no ref waits. Returns those that are still unsent."""
@@ -76,7 +104,7 @@ class Writer:
         stored = (name for name in paths if name in self._register.files)
         due = [name for name in stored if not failures.is_file_paused(name, self._now())]
         due.sort(key=failures.files.__contains__)
-        error = await self._upload(due, paths)
+        error = await self._let_head_overtake(self._upload(due, paths))
         sent = due[: due.index(error.file)] if error and error.file else due
         for name in sent:
             del unsent[name]
@@ -84,28 +112,28 @@ class Writer:
             self.has_more = True
         return unsent
 
-    async def _forget_outdated(self, writes: Mapping[str, RefWrite]) -> None:
-        """Forgets the failures whose cause may be gone, for example with a rewritten history."""
-        failures = self._failures
+    async def _review(self, failed: FailedRef, write: RefWrite | None) -> None:
+        """Compares a failure with the ref's present write, and forgets it if it is outdated."""
         stored = self._register.files
-        for ref, failed in list(failures.refs.items()):
-            write = writes.get(ref)
-            has_its_files = failed.missing and all(name in stored for name in failed.missing)
-            if write is None or write.lease != failed.write.lease or has_its_files:
-                del failures.refs[ref]
-            elif write != failed.write:
-                if failed.is_alone and await self._extends(failed.write.new, write.new):
-                    failures.on_extended(write)
-                else:
-                    del failures.refs[ref]
+        has_its_files = failed.missing and all(name in stored for name in failed.missing)
+        if write is None or write.lease != failed.write.lease or has_its_files:
+            del self._failures.refs[failed.write.ref]
+        elif write != failed.write and not await self._carry_over(failed, write):
+            del self._failures.refs[write.ref]
 
-    async def _extends(self, old: Oid, new: Oid) -> bool:
-        if ZERO_OID in (old, new):
+    async def _carry_over(self, failed: FailedRef, write: RefWrite) -> bool:
+        """Keeps a failure if the ref's new value repeats its history. Returns whether it does."""
+        old, new = failed.write.new, write.new
+        if not failed.is_alone or ZERO_OID in (old, new):
             return False
-        try:
-            return await self._outgoing.descends(self._register, old, new)
-        except NodeError:
-            return False  # the ref's next attempt reports it
+        with suppress(NodeError):  # the ref's next attempt reports it
+            if await self._outgoing.descends(self._register, old, new):
+                self._failures.on_extended(write)
+                return True
+            if failed.is_large and await self._shared_size(old, new) > SMALL_BYTES:
+                self._failures.on_rewritten(write, self._now())
+                return True
+        return False
 
     async def _send(self, writes: Sequence[RefWrite]) -> None:
         failures = self._failures
@@ -113,7 +141,7 @@ class Writer:
         self.left = {each.ref: each for each in writes}
         is_reported = bool(failures.refs)
         for group in _groups([each for each in writes if each.ref not in failures.refs], head):
-            await self._attempt(group)
+            await self._send_group(group)
             if failures.refs and not is_reported:  # a failure shows only when its update ends
                 self.has_more = len(self.left) > 1 or len(group) > 1
                 return
@@ -123,7 +151,31 @@ class Writer:
             if self._now() >= end_at:
                 self.has_more = True
                 return
-            await self._attempt(group)
+            await self._send_group(group)
+
+    async def _send_group(self, writes: Sequence[RefWrite]) -> None:
+        head = self._register.head
+        if any(each.ref == head or _is_obstacle(each, head) for each in writes):
+            await self._attempt(writes)
+        else:
+            await self._let_head_overtake(self._attempt(writes))
+
+    async def _let_head_overtake(self, transfer: Awaitable[T]) -> T:
+        running = asyncio.ensure_future(transfer)
+        try:
+            await asyncio.wait([running], timeout=OVERTAKE_S)
+            while not running.done():
+                pause_s = OVERTAKE_S
+                try:
+                    await self._overtake()
+                except MirrorFailed as error:  # the next update reports it
+                    pause_s = max(OVERTAKE_PAUSE_S, error.retry_after_s)
+                except NodeError:
+                    pause_s = OVERTAKE_PAUSE_S
+                await asyncio.wait([running], timeout=pause_s)
+            return running.result()
+        finally:
+            await cancel_all([running])
 
     async def _attempt(self, writes: Sequence[RefWrite]) -> None:
         attempt = Attempt(writes, self._now(), self._failures.piece_bytes(writes))
@@ -251,6 +303,9 @@ class Writer:
         )
 
     async def _push(self, writes: Sequence[RefWrite]) -> Errors:
+        if ambiguous := self._ambiguous_deletions(writes):
+            others = [each for each in writes if each not in ambiguous]
+            return ambiguous | (await self._push(others) if others else {})
         self._check()
         try:
             refused = await self._outgoing.push(self._register, self._remote, writes)
@@ -261,6 +316,19 @@ class Writer:
             each: MirrorFailed(Cause.REFS_REFUSED, refused[each.ref])
             for each in writes
             if each.ref in refused
+        }
+
+    def _ambiguous_deletions(self, writes: Sequence[RefWrite]) -> Errors:
+        """git takes the name in a deletion for an abbreviation, and gives up if two refs match."""
+        return {
+            each: MirrorFailed(
+                Cause.TARGET_UNSUITABLE,
+                f"git cannot delete it while the target also has {prefix}{each.ref}: "
+                "delete one of the two there",
+            )
+            for each in writes
+            for prefix in ("refs/", "refs/tags/", "refs/heads/")
+            if each.new == ZERO_OID and prefix + each.ref in self._their_refs
         }
 
     async def _check_target(self, error: MirrorFailed) -> None:
@@ -274,12 +342,21 @@ class Writer:
     async def _size(self, tips: Collection[Oid], without: Collection[Oid] = ()) -> int:
         return await self._outgoing.size(self._register, tips, self._known.union(without))
 
+    async def _shared_size(self, old: Oid, new: Oid) -> int:
+        """Excluding ``old`` would miss the files that an amended commit has kept."""
+        return await self._size({old}) + await self._size({new}) - await self._size({old, new})
+
     def _cleanup(self) -> list[RefWrite]:
         return [RefWrite(PIECE_PREFIX + oid, oid, ZERO_OID) for oid in sorted(self._pieces)]
 
 
-def _groups(writes: Sequence[RefWrite], head: str) -> Iterator[list[RefWrite]]:
+def _is_obstacle(write: RefWrite, head: str) -> bool:
     """A deletion may make room for a new ref, as that of ``a`` does for ``a/b``."""
+    is_nested = head.startswith(f"{write.ref}/") or write.ref.startswith(f"{head}/")
+    return is_nested and write.new == ZERO_OID
+
+
+def _groups(writes: Sequence[RefWrite], head: str) -> Iterator[list[RefWrite]]:
     obstacles: list[RefWrite] = []
     default: list[RefWrite] = []
     deletions: list[RefWrite] = []
@@ -289,7 +366,7 @@ def _groups(writes: Sequence[RefWrite], head: str) -> Iterator[list[RefWrite]]:
             default.append(write)
         elif write.new != ZERO_OID:
             updates.append(write)
-        elif head.startswith(f"{write.ref}/") or write.ref.startswith(f"{head}/"):
+        elif _is_obstacle(write, head):
             obstacles.append(write)
         else:
             deletions.append(write)

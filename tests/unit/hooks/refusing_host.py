@@ -1,8 +1,10 @@
 """One repository, and a mirror's target that refuses names, commits, large files and sizes.
 
-The plan, the writer and the backlog are the real ones. Time is a number, so an hour is cheap.
+The plan, the writer and the backlog are the real ones. Time is simulated, and skips the event loop
+between updates, so an hour is cheap.
 """
 
+import asyncio
 from collections import Counter
 from dataclasses import dataclass
 from types import SimpleNamespace
@@ -22,6 +24,7 @@ from node.protocol.model.lfs import LargeFile
 MAIN = "refs/heads/main"
 REPOSITORY = "acme/web"
 REMOTE = Remote("copy", "https://other.example.org/web.git", "secret-token")
+PERMITS = Permits(REPOSITORY, 0, ())
 STALL_S = 600
 
 
@@ -36,7 +39,8 @@ class RefusingHost:
     """Implements ``ports.Targets`` and ``ports.Outgoing``. It refuses a whole push for one ref."""
 
     def __init__(self):
-        self.now = 0.0
+        self.skipped_s = -asyncio.get_running_loop().time()
+        self.is_stalled = False
         self.commits = {}
         self.theirs = {}
         self.files = set()
@@ -47,7 +51,12 @@ class RefusingHost:
         """The commits and files of those, with their sizes."""
         self.accept_everything()
 
+    @property
+    def now(self):
+        return asyncio.get_running_loop().time() + self.skipped_s
+
     def accept_everything(self):
+        self.is_broken = False
         self.protected = set()
         self.secrets = set()
         self.stalling = set()
@@ -96,6 +105,11 @@ class RefusingHost:
 
     async def upload(self, remote, files, read):
         for file in files:
+            if self.is_broken:
+                self._refuse("broken", {file: file.size_bytes})
+                error = MirrorFailed(Cause.TARGET_FAILED, "status 500")
+                error.file = file.sha256
+                raise error
             if file.size_bytes > self.file_bytes_max:
                 self._refuse("file", {file: file.size_bytes})
                 error = MirrorFailed(Cause.FILES_REFUSED, "it is too large")
@@ -104,14 +118,19 @@ class RefusingHost:
             self.files.add(file)
 
     async def push(self, register, remote, writes):
-        self.now += 0.5
+        self.skipped_s += 0.5
         refs = [each.ref for each in writes]
         commits = self.history([each.new for each in writes], self.theirs.values())
         sizes = {each: self.commits[each].size_bytes for each in commits}
         if self.stalling.intersection(refs):
-            self.now += STALL_S
+            self.is_stalled = True
+            await asyncio.sleep(STALL_S)
+            self.is_stalled = False
             self._refuse("stall", sizes)
             raise MirrorFailed(Cause.TARGET_FAILED, "the transfer is too slow")
+        if self.is_broken:
+            self._refuse("broken", sizes)
+            raise MirrorFailed(Cause.TARGET_FAILED, "status 500", status=500)
         if sum(sizes.values()) > self.push_bytes_max:
             self._refuse("size", sizes)
             raise MirrorFailed(Cause.REFS_REFUSED, "status 413", status=413)
@@ -145,8 +164,10 @@ class Mirrored:
         self.refs = {}
         self.stored = {}
         self.error = None
+        self._register = SimpleNamespace(head=MAIN, files=self.stored, pack_bytes=0)
         self._span = Span()
         self._version = 0
+        self._updating = None
         self._failures = Failures()
         hook = Hook(REMOTE.url, (REPOSITORY,), "ada", 0, "mirror", owned=True)
         self._backlog = Backlog("hook:copy", hook)
@@ -160,6 +181,9 @@ class Mirrored:
         commits[oid] = Commit(onto or self.refs.get(ref) or self.refs.get(MAIN), size_bytes, file)
         self.put(ref, oid)
         return oid
+
+    def amend(self, ref):
+        return self.commit(ref, onto=self.host.commits[self.refs[ref]].parent)
 
     def put(self, ref, oid):
         """Sets a ref, or with ``None`` deletes it."""
@@ -179,33 +203,49 @@ class Mirrored:
         host = self.host
         end_at = host.now + seconds
         while host.now < end_at:
-            if self._backlog.due([REPOSITORY], lambda *_: True, host.now):
-                await self._update()
-            host.now += 1
+            if not self._updating and self._backlog.due([REPOSITORY], lambda *_: True, host.now):
+                self._updating = asyncio.create_task(self._update())
+            if self._updating:
+                await asyncio.wait([self._updating], timeout=max(end_at - host.now, 0.1))
+                if not self._updating.done():
+                    return
+                self._updating.result()
+                self._updating = None
+            host.skipped_s += 1
 
-    async def _update(self):
+    def _prepare(self):
         host = self.host
-        register = SimpleNamespace(head=MAIN, files=self.stored, pack_bytes=0)
         ours = {ref: SimpleNamespace(oid=oid) for ref, oid in self.refs.items()}
-        permits = Permits(REPOSITORY, 0, ())
-        plan = plan_of(ours, host.theirs, bool, self._span, permits, bool)
+        plan = plan_of(ours, host.theirs, bool, self._span, PERMITS, bool)
         writer = Writer(
             edges=MirrorEdges(host, host, None),
-            register=register,
+            register=self._register,
             remote=REMOTE,
             theirs=host.theirs,
             with_files=host.theirs.values(),
             failures=self._failures,
             read=None,
             check=lambda: None,
+            overtake=self._overtake,
             now=lambda: host.now,
         )
-        await writer.send_refs(plan.writes)
+        return writer, plan.writes
+
+    async def _overtake(self):
+        if self.host.theirs.get(MAIN) != self.refs.get(MAIN):
+            writer, writes = self._prepare()
+            await writer.send_head(writes)
+
+    async def _update(self):
+        host = self.host
+        version = self._version
+        writer, writes = self._prepare()
+        await writer.send_refs(writes)
         if writer.left:
-            problems = Problems("copy", REPOSITORY, register, self._failures)
-            self.error = problems.error((), permits, ())
+            problems = Problems("copy", REPOSITORY, self._register, self._failures)
+            self.error = problems.error((), PERMITS, ())
             self.error.has_more = writer.has_more
-            self._backlog.mirror_failed(REPOSITORY, self._version, self.error, host.now)
+            self._backlog.mirror_failed(REPOSITORY, version, self.error, host.now)
         else:
             self.error = None
-            self._backlog.seen(REPOSITORY, self._version, host.now)
+            self._backlog.seen(REPOSITORY, version, host.now)

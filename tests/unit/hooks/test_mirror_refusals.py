@@ -6,6 +6,7 @@ from collections import Counter
 import pytest
 
 from node.hooks.mirrors.failures import PUSH_EVERY_S, PUSHES_MAX
+from tests.support.in_process.runtime import simulated
 from tests.unit.hooks.refusing_host import MAIN, Mirrored
 
 HOUR_S = 3600
@@ -54,16 +55,25 @@ def is_acceptable(mirror, ref):
 
 
 @pytest.mark.parametrize("seeds", [20, pytest.param(200, marks=pytest.mark.long)])
+@simulated
 async def test_everything_acceptable_arrives_and_the_rest_follows_once_the_cause_is_gone(seeds):
     refusals = Counter()
+    amends = commits_during_stalls = 0
     for seed in range(seeds):
         chance = random.Random(seed)
         mirror = random_mirror(chance)
         host = mirror.host
         branches = [ref for ref in mirror.refs if ref.startswith("refs/heads/")]
+        extended = set()
         while host.now < HOUR_S - 120:
-            mirror.commit(chance.choice(branches))
+            if refused := sorted(extended & mirror.behind):
+                mirror.amend(chance.choice(refused))
+                amends += 1
+            branch = chance.choice(branches)
+            mirror.commit(branch)
+            extended.add(branch)
             mirror.commit(MAIN)
+            commits_during_stalls += host.is_stalled
             await mirror.run(3)
             assert MAIN not in mirror.behind, f"{seed=}"
             await mirror.run(117)
@@ -79,8 +89,82 @@ async def test_everything_acceptable_arrives_and_the_rest_follows_once_the_cause
         assert mirror.error is None, f"{seed=}"
         refusals += host.refusals
     assert refusals.keys() == {"file", "size", "stall", "protected", "secret", "unreadable"}
+    assert amends
+    assert commits_during_stalls
 
 
+@pytest.mark.parametrize("ref", [MAIN, TOPIC])
+@simulated
+async def test_amending_the_tip_does_not_multiply_the_uploads_of_a_refused_history(ref):
+    mirror = Mirrored()
+    mirror.host.secrets.add(mirror.commit(ref, 2 * MB))
+    mirror.commit(ref)
+    for _ in range(60):
+        mirror.amend(ref)
+        await mirror.run(60)
+        assert f"the target refuses {ref} (secret)" in str(mirror.error)
+    assert mirror.host.wasted_bytes <= 5 * 2 * MB
+
+
+@pytest.mark.parametrize("ref", [MAIN, TOPIC])
+@simulated
+async def test_a_first_amend_that_removes_the_secret_arrives_at_once(ref):
+    mirror = Mirrored()
+    mirror.commit(ref, 2 * MB)
+    mirror.host.secrets.add(mirror.commit(ref))
+    await mirror.run(60)
+    assert mirror.behind
+    mirror.amend(ref)
+    await mirror.run(3)
+    assert not mirror.behind
+
+
+@pytest.mark.parametrize("file_bytes", [0, MB])
+@simulated
+async def test_the_delay_after_server_errors_is_no_longer_than_they_have_lasted(file_bytes):
+    mirror = Mirrored()
+    mirror.host.is_broken = True
+    mirror.commit(MAIN, MB, file_bytes=file_bytes)
+    for number in range(10):
+        mirror.put(f"refs/tags/v{number}", mirror.commit(MAIN))
+        await mirror.run(20)
+    assert 4 <= mirror.host.refusals["broken"] <= 10
+    mirror.host.accept_everything()
+    await mirror.run(200)
+    assert not mirror.behind
+
+
+@simulated
+async def test_a_small_refused_push_of_the_default_branch_is_repeated_once_for_each_commit():
+    mirror = Mirrored()
+    mirror.host.protected.add(MAIN)
+    for _ in range(2 * PUSHES_MAX):
+        mirror.commit(MAIN)
+        await mirror.run(5)
+    assert mirror.host.refusals == {"protected": 2 * PUSHES_MAX}
+
+
+@simulated
+async def test_a_deletion_that_git_finds_ambiguous_names_the_other_ref_and_waits_alone():
+    mirror = Mirrored()
+    theirs = mirror.host.theirs
+    namesake = f"refs/tags/{TOPIC}"
+    theirs[namesake] = mirror.commit(TOPIC)
+    mirror.commit("refs/heads/other")
+    await mirror.run(3)
+    mirror.put(TOPIC, None)
+    mirror.put("refs/heads/other", None)
+    await mirror.run(3)
+    assert theirs.keys() == {TOPIC, namesake}
+    assert f"the target also has {namesake}" in str(mirror.error)
+    assert not mirror.error.cause.is_transient
+
+    del theirs[namesake]
+    await mirror.run(60)
+    assert not theirs
+
+
+@simulated
 async def test_neither_tags_nor_new_commits_multiply_the_uploads_of_a_refused_history():
     mirror = Mirrored()
     host = mirror.host
@@ -103,6 +187,7 @@ async def test_neither_tags_nor_new_commits_multiply_the_uploads_of_a_refused_hi
     assert MAIN not in mirror.behind
 
 
+@simulated
 async def test_protected_tags_cost_few_pushes_and_delay_no_new_ref():
     mirror = Mirrored()
     host = mirror.host
@@ -119,6 +204,7 @@ async def test_protected_tags_cost_few_pushes_and_delay_no_new_ref():
     assert mirror.behind == host.protected
 
 
+@simulated
 async def test_a_branch_with_the_history_of_a_protected_one_arrives_at_once():
     mirror = Mirrored()
     mirror.host.protected.add(MAIN)
@@ -129,6 +215,7 @@ async def test_a_branch_with_the_history_of_a_protected_one_arrives_at_once():
     assert mirror.behind == {MAIN}
 
 
+@simulated
 async def test_a_refused_file_is_named_and_is_sent_four_times_in_an_hour():
     mirror = Mirrored()
     mirror.host.file_bytes_max = MB
@@ -141,6 +228,7 @@ async def test_a_refused_file_is_named_and_is_sent_four_times_in_an_hour():
     assert mirror.host.refusals == {"file": 4}
 
 
+@simulated
 async def test_a_push_that_lacked_a_file_is_repeated_as_soon_as_the_file_is_uploaded():
     mirror = Mirrored()
     mirror.host.requires_files = True
@@ -153,6 +241,7 @@ async def test_a_push_that_lacked_a_file_is_repeated_as_soon_as_the_file_is_uplo
     assert not mirror.behind
 
 
+@simulated
 async def test_the_advice_for_a_refused_deletion_mentions_the_default_branch():
     mirror = Mirrored()
     tip = mirror.commit("refs/heads/master")

@@ -284,6 +284,44 @@ async def test_a_refused_ref_is_tried_rarely_but_at_once_when_an_admin_asks():
         assert len(cluster.service.access.state.hook("hook:copy").overwrite) == 1
 
 
+@pytest.mark.parametrize("case", ["plain", "edited", "refused-before"])
+@simulated
+async def test_the_default_branch_overtakes_a_slow_push_which_still_arrives(case):
+    has_begun = asyncio.Event()
+    may_end = asyncio.Event()
+
+    async def stall_once(node):
+        if not has_begun.is_set():
+            has_begun.set()
+            await may_end.wait()
+
+    async with MirrorCluster() as cluster:
+        host = cluster.other_host
+        await cluster.mirrored(main=1)
+        if case == "refused-before":
+            host.protected.add(MAIN)
+            await cluster.put(MAIN, 2)
+            await cluster.fails_with("refs-refused")
+            host.protected.clear()
+        host.before_push = stall_once
+        await cluster.put(TOPIC, 3)
+        await has_begun.wait()
+        if case == "edited":
+            await cluster.service.mirrors.retry(BOB, "copy")
+
+        for number in (5, 4):
+            await cluster.put(MAIN, number)
+            await asyncio.sleep(3)
+            assert cluster.theirs == {MAIN: oid(number)}
+        requests = host.requests.total()
+        await asyncio.sleep(5)
+        assert host.requests.total() == requests
+
+        may_end.set()
+        await cluster.reaches("current")
+        assert cluster.theirs == {MAIN: oid(4), TOPIC: oid(3)}
+
+
 @pytest.mark.parametrize("change", ["remove", "disable", "transfer", "retry"])
 @simulated
 async def test_a_running_push_ends_with_its_mirror_or_its_right_but_not_with_an_edit(change):
