@@ -6,10 +6,13 @@ from collections import Counter
 import pytest
 
 from node.hooks.mirrors.failures import PUSH_EVERY_S, PUSHES_MAX
+from node.hooks.mirrors.writer import OVERTAKE_S, RETRYING_S
 from tests.support.in_process.runtime import simulated
 from tests.unit.hooks.refusing_host import MAIN, Mirrored
 
 HOUR_S = 3600
+LAG_S_MAX = OVERTAKE_S + RETRYING_S + OVERTAKE_S + 1
+"""At worst, a stall ends just after a commit, retries follow, and the last of them stalls too."""
 MB = 1_000_000
 TOPIC = "refs/heads/topic"
 THEIR_OWN = dict.fromkeys(
@@ -54,43 +57,45 @@ def is_acceptable(mirror, ref):
     )
 
 
-@pytest.mark.parametrize("seeds", [20, pytest.param(200, marks=pytest.mark.long)])
 @simulated
-async def test_everything_acceptable_arrives_and_the_rest_follows_once_the_cause_is_gone(seeds):
-    refusals = Counter()
-    amends = commits_during_stalls = 0
+async def check_seed(seed, events):
+    chance = random.Random(seed)
+    mirror = random_mirror(chance)
+    host = mirror.host
+    branches = [ref for ref in mirror.refs if ref.startswith("refs/heads/")]
+    extended = set()
+    while host.now < HOUR_S - 120:
+        if refused := sorted(extended & mirror.behind):
+            mirror.amend(chance.choice(refused))
+            events["amend"] += 1
+        branch = chance.choice(branches)
+        mirror.commit(branch)
+        extended.add(branch)
+        mirror.commit(MAIN)
+        events["commit during a stall"] += host.is_stalled
+        await mirror.run(LAG_S_MAX)
+        assert MAIN not in mirror.behind, f"{seed=}"
+        await mirror.run(120 - LAG_S_MAX)
+    assert host.wasted_bytes <= 5 * sum(host.refused.values()), f"{seed=}"
+
+    await mirror.run(3 * HOUR_S if host.stalling else 120)
+    assert not [ref for ref in mirror.behind if is_acceptable(mirror, ref)], f"{seed=}"
+    assert host.files_of(host.history(host.theirs.values())) <= host.files, f"{seed=}"
+
+    host.accept_everything()
+    await mirror.run(1.25 * HOUR_S)
+    assert host.theirs == mirror.refs | THEIR_OWN, f"{seed=}"
+    assert mirror.error is None, f"{seed=}"
+    events.update(host.refusals)
+
+
+@pytest.mark.parametrize("seeds", [20, pytest.param(200, marks=pytest.mark.long)])
+def test_everything_acceptable_arrives_and_the_rest_follows_once_the_cause_is_gone(seeds):
+    events = Counter()
     for seed in range(seeds):
-        chance = random.Random(seed)
-        mirror = random_mirror(chance)
-        host = mirror.host
-        branches = [ref for ref in mirror.refs if ref.startswith("refs/heads/")]
-        extended = set()
-        while host.now < HOUR_S - 120:
-            if refused := sorted(extended & mirror.behind):
-                mirror.amend(chance.choice(refused))
-                amends += 1
-            branch = chance.choice(branches)
-            mirror.commit(branch)
-            extended.add(branch)
-            mirror.commit(MAIN)
-            commits_during_stalls += host.is_stalled
-            await mirror.run(3)
-            assert MAIN not in mirror.behind, f"{seed=}"
-            await mirror.run(117)
-        assert host.wasted_bytes <= 5 * sum(host.refused.values()), f"{seed=}"
-
-        await mirror.run(3 * HOUR_S if host.stalling else 120)
-        assert not [ref for ref in mirror.behind if is_acceptable(mirror, ref)], f"{seed=}"
-        assert host.files_of(host.history(host.theirs.values())) <= host.files, f"{seed=}"
-
-        host.accept_everything()
-        await mirror.run(1.25 * HOUR_S)
-        assert host.theirs == mirror.refs | THEIR_OWN, f"{seed=}"
-        assert mirror.error is None, f"{seed=}"
-        refusals += host.refusals
-    assert refusals.keys() == {"file", "size", "stall", "protected", "secret", "unreadable"}
-    assert amends
-    assert commits_during_stalls
+        check_seed(seed, events)
+    refusals = ("file", "size", "stall", "protected", "secret", "unreadable")
+    assert all(events[each] for each in (*refusals, "amend", "commit during a stall")), events
 
 
 @pytest.mark.parametrize("ref", [MAIN, TOPIC])
