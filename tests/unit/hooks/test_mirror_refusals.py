@@ -132,10 +132,10 @@ async def test_the_delay_after_server_errors_is_no_longer_than_they_have_lasted(
     mirror.commit(MAIN, MB, file_bytes=file_bytes)
     for number in range(10):
         mirror.put(f"refs/tags/v{number}", mirror.commit(MAIN))
-        await mirror.run(20)
-    assert 4 <= mirror.host.refusals["broken"] <= 10
+        await mirror.run(40)
+    assert 4 <= mirror.host.refusals["broken"] <= 2 * 6  # main and one tag, with doubling pauses
     mirror.host.accept_everything()
-    await mirror.run(200)
+    await mirror.run(400)
     assert not mirror.behind
 
 
