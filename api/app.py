@@ -17,6 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.routing import Match
 from starlette.types import ASGIApp, Receive, Scope, Send
 
+from api.addresses import canonical_path
 from api.authorization import Authorizer
 from api.forwarding.http import HttpForwarding
 from api.forwarding.upstream import PATH as FORWARD_PATH
@@ -258,7 +259,7 @@ class _Application(FastAPI):
             if self.sub_path is not None and "forwarded" not in scope:
                 send = self.sub_path.adapt(scope, send)
 
-            path = scope["path"]
+            path = scope["path"] = canonical_path(scope["path"])
             if self._smart_http is not None and _SMART_PATH.fullmatch(path):
                 if self._lfs is not None and "/info/lfs/" in path and LFS_PATH.fullmatch(path):
                     return await self._lfs(scope, receive, send)

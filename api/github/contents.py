@@ -29,7 +29,7 @@ _AS_TEXT = ("diff", "patch")
 _DOWNLOAD = re.compile(rf"(.+\.\.\.{OID_PATTERN})\.(diff|patch)")
 """Matches the end of a comparison's ``diff_url`` or ``patch_url``."""
 _BELOW_COMMIT = re.compile(
-    ".+/(comments|pulls|branches-where-head|check-runs|check-suites|status|statuses)"
+    ".+/(comments|branches-where-head|check-runs|check-suites|status|statuses)"
 )
 
 

@@ -92,6 +92,11 @@ async def rate_limit(req: ApiRequest) -> Response:
     )
 
 
+async def pull_requests(req: ApiRequest) -> Response:
+    """Lists the pull requests of a repository or commit. There never are any."""
+    return req.answer([])
+
+
 def not_offered(path: str) -> Problem:
     """Returns the error for a path that has no route."""
     return problem(

@@ -30,7 +30,7 @@ from node.ports.errors import Busy
 from node.service.routing import Elsewhere
 from node.workers.pool import Workers
 
-_WITHOUT_DOT_GIT = re.compile(r"(/\w[\w.-]*/[\w.-]+?)(?:\.git/?|/info/refs)", re.ASCII)
+_CLONE_URL = re.compile(r"(/\w[\w.-]*/[\w.-]+?)\.git/?", re.ASCII)
 
 
 class Web:
@@ -54,8 +54,6 @@ class Web:
             return False
         if path.split("/", 2)[1] in REST_ROOTS:
             return False
-        if path.endswith("/info/refs") and _WITHOUT_DOT_GIT.fullmatch(path):
-            return True
         if go_import.repository_of(scope):
             return True
         if any(name == b"accept" and b"text/html" in value for name, value in scope["headers"]):
@@ -114,9 +112,8 @@ class Web:
         name = go_import.repository_of(scope)
         if name:
             return go_import.answer(req, name)
-        if moved := _WITHOUT_DOT_GIT.fullmatch(path):  # users mix up web URLs and clone URLs
-            suffix = f".git/info/refs?{query}" if path.endswith("/refs") else ""
-            return RedirectResponse(req.root + moved[1] + suffix, 301)
+        if moved := _CLONE_URL.fullmatch(path):  # users mix up web URLs and clone URLs
+            return RedirectResponse(req.root + moved[1], 301)
 
         address, req.parts = addresses.find(req.request.method, path) or (None, {})
         try:

@@ -58,6 +58,7 @@ _PORTS = {"http": "80", "https": "443"}
 
 
 Milliseconds = Annotated[int, msgspec.Meta(ge=0, lt=10**14)]
+EventName = Annotated[str, msgspec.Meta(pattern=r"\A[a-z_]{1,40}\Z")]
 ConflictId = Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{20}\Z")]
 
 
@@ -107,6 +108,9 @@ class Hook(
     content_type: Literal["json", "form", ""] = "json"
     """The body's encoding. As on GitHub, empty means ``form``.
     An empty value is kept, as Terraform expects to read it back."""
+    unused_events: Annotated[tuple[EventName, ...], msgspec.Meta(max_length=64)] = ()
+    """GitHub's events that the hook subscribes to, but that never occur here.
+    Jenkins and Terraform would write the hook again if they could not read them back."""
     active: bool = True
     """Whether events are sent. The events of an inactive hook are discarded."""
     owned: bool | None = None

@@ -98,6 +98,7 @@ class ShownRecord(TypedDict, total=False):
     format: str
     secret: str
     content_type: str
+    unused_events: list[str]
     active: bool
     owned: bool
     refs: list[str]

@@ -119,9 +119,13 @@ def described(hook_id: str, hook: Hook) -> Json:
         "id": number_of(hook_id),
         "name": "web",
         "active": hook.active,
-        "events": ["push"],
+        "events": events_of(hook),
         **dates,
     }
+
+
+def events_of(hook: Hook) -> list[str]:
+    return ["push", *hook.unused_events]
 
 
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:

@@ -10,12 +10,12 @@ import secrets
 from msgspec import Struct
 
 from api.github.request import ApiRequest
-from api.github.settings import fixed, records
+from api.github.settings import fixed, hook_events, records
 from node.access.hook_rights import of_pattern
 from node.access.hooks import PREFIX, Hook, HookName
 from node.access.rules import Right
 from node.hooks.backlog import id_of
-from node.hooks.github import described
+from node.hooks.github import described, events_of
 from node.protocol.model.ids import number_of
 from node.workers.objects.shapes import Json
 
@@ -23,7 +23,7 @@ MASK = "********"
 """The placeholder for the secret in responses.
 If a request sends the placeholder back, the secret stays unchanged."""
 
-_FIXED = {"name": "web", "add_events": ["push"]}
+_FIXED = {"name": "web"}
 _READ_ONLY = (
     "id",
     "type",
@@ -40,6 +40,8 @@ _READ_ONLY = (
 class _Hook(Struct):
     config: dict[str, str | int | None] | None = None
     events: list[str] | None = None
+    add_events: list[str] | None = None
+    remove_events: list[str] | None = None
     active: bool | None = None
 
 
@@ -53,7 +55,7 @@ async def show(req: ApiRequest) -> Json:
 
 
 async def create(req: ApiRequest) -> Json:
-    fields = {"content_type": "form"} | _fields(req)
+    fields = {"content_type": "form"} | _fields(req, ["push"])
     name = f"github-{secrets.token_hex(5)}"
     url = fields.pop("url", "")
     if not url:
@@ -70,9 +72,9 @@ async def create(req: ApiRequest) -> Json:
 async def update(req: ApiRequest) -> Json:
     """Changes only the given fields.
     Unlike on GitHub, a ``config`` without a secret keeps the present secret."""
-    await records.committed(
-        req, await req.service.hooks.update(req.by, _named(req)[0], **_fields(req))
-    )
+    name, hook = _named(req)
+    outcome = await req.service.hooks.update(req.by, name, **_fields(req, events_of(hook)))
+    await records.committed(req, outcome)
     await req.service.access.refresh()
     return await show(req)
 
@@ -87,14 +89,15 @@ async def ping(req: ApiRequest) -> None:
         raise fixed.invalid(f"The ping was not delivered: {reception.summary}.")
 
 
-def _fields(req: ApiRequest) -> Json:
+def _fields(req: ApiRequest, present_events: list[str]) -> Json:
     """Converts the request's body to fields of a hook record.
     The service validates their values."""
     asked = fixed.decode(req, _Hook, _FIXED, _READ_ONLY)
-    if asked.events not in (None, ["push"]):
-        raise fixed.invalid(
-            'Invalid events: set events to ["push"]. To stop the events, set active to false.'
-        )
+    events = set(present_events if asked.events is None else asked.events)
+    events.update(asked.add_events or ())
+    events.difference_update(asked.remove_events or ())
+    unused_events = hook_events.unused_among(events)
+
     config = {
         name: str(value)
         for name, value in (asked.config or {}).items()
@@ -104,6 +107,8 @@ def _fields(req: ApiRequest) -> Json:
         name: config.pop(name) for name in ("url", "content_type", "secret") if name in config
     }
     fixed.check(config, {"insecure_ssl": "0"})
+    if events != set(present_events):
+        fields["unused_events"] = unused_events
     return fields if asked.active is None else fields | {"active": asked.active}
 
 

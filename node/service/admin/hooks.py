@@ -257,6 +257,9 @@ class HookService:
                     f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes"
                 )
             fields = {**fields, "secret": delivery.encrypted(secret)}
+        if not self._levels.current.allows(Feature.UNUSED_EVENTS):
+            # The hook sends the same events without this field.
+            fields = {**fields, "unused_events": ()}
         try:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)
         except msgspec.ValidationError as error:

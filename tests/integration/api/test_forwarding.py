@@ -7,6 +7,7 @@ import re
 from contextlib import closing
 from functools import partial
 from hashlib import sha256
+from itertools import product
 
 import pytest
 from yarl import URL
@@ -124,6 +125,21 @@ async def check_size_limits(site):
         assert [
             await status(node, target, headers) for node in (site.voters[0], site.outsider)
         ] == [expected] * 2, target[:20]
+
+
+async def test_a_url_without_its_suffix_gets_the_same_answers_and_refusals(site):
+    eve = await site.account("eve")
+    for service in "git-upload-pack", "git-receive-pack":
+        kind = f"application/x-{service}-request"
+        requests = ("GET", f"info/refs?service={service}", b""), ("POST", service, FLUSH_PKT)
+        for (method, rest, body), token in product(requests, (site.ada.token, eve.token, "")):
+            full, short = [
+                await call(site, method, f"/{name}/{rest}", body, token=token, Content_Type=kind)
+                for name in (f"{WEB}.git", WEB)
+            ]
+            assert short.status == full.status
+            assert (short.status == 200) == (token == site.ada.token)
+    assert site.forwarded
 
 
 async def test_rest_requests_web_pages_and_large_files_are_forwarded(site):

@@ -18,7 +18,7 @@ BRANCH = "topic/a#b"
 
 NOT_OFFERED = re.compile(
     r"""/api/v3(/repos/acme/web/(assignees|comments|commits/\w+/comments|contributors|deployments|downloads|events|forks
-        |hooks/\d+/test|issues.*|labels|languages|milestones|notifications|pulls|stargazers|subscribers|subscription)
+        |hooks/\d+/test|issues.*|labels|languages|milestones|notifications|stargazers|subscribers|subscription)
     |/users?(/\w+)?/(emails|events|followers|following|gists|keys|received_events|starred|subscriptions)
     |/orgs/acme/(events|hooks|issues|members|public_members)
     |/(applications|emojis|events|feeds|gists.*|issues|notifications|search/.*))""",

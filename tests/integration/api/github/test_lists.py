@@ -79,10 +79,16 @@ async def check_root(here, ada, bob, guest):
             for number in (web["id"], 1)
         ]
         assert hidden.body == absent.body
+    for path in "pulls?state=open", "commits/main/pulls":
+        assert await ada.get(path) == []
+        await bob("GET", path, status=404)
+        await guest("GET", path, status=401)
+    await ada("GET", f"{V3}/repos/acme/absent/pulls", status=404)
+    refused = await ada("POST", "pulls", {"head": "topic", "base": "main"}, status=404)
+    assert EXCLUDED in refused.json["message"]
     for path in (
-        "pulls",
+        "pulls/1",
         "issues/1/comments",
-        "commits/main/pulls",
         f"{V3}/search/issues",
         f"{V3}/applications/x/token",
     ):

@@ -54,15 +54,9 @@ async def test_a_release_is_drafted_published_edited_and_deleted(tmp_path):
             await api("POST", "releases", {"tag_name": "app/v1", "body": notes, "draft": True}, 201)
         ).json
         one = f"releases/{draft['id']}"
-        asset = (
-            await api(
-                "POST",
-                f"{one}/assets?name=my%20app.html&label=App",
-                b"<p>",
-                201,
-                content_type="text/html",
-            )
-        ).json
+        upload = f"/api/uploads/repos/{WEB}/{one}/assets?name=my%20app.html&label=App"
+        await reader("POST", upload, b"<p>", 403, content_type="text/html")
+        asset = (await api("POST", upload, b"<p>", 201, content_type="text/html")).json
         validate("Release", draft)
         validate("ReleaseAsset", asset)
         assert asset["name"] == "my.app.html"

@@ -4,6 +4,7 @@ models."""
 import asyncio
 import json
 from itertools import count
+from unittest.mock import patch
 from urllib.parse import parse_qs
 
 import msgspec
@@ -17,6 +18,7 @@ from node.access.records import RecordRefused, check_level, decode, encode
 from node.access.rules import Credential
 from node.crypto.hook_keys import new_hook_key
 from node.ports.errors import AccessRefused
+from node.protocol.features import Feature
 from tests.support.fakes.hooks import KEY
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.runtime import A
@@ -137,7 +139,9 @@ async def check_refusals(here, ada):
         ("POST", "hooks", {"config": {"url": "https://other.example.org/"}}, "hook_targets"),
         ("POST", "hooks", {"config": {"url": URL, "insecure_ssl": "1"}}, "insecure_ssl"),
         ("POST", "hooks", {"config": {"url": URL, "secret": "s" * 1025}}, "1024 bytes"),
-        ("POST", "hooks", hook | {"events": ["push", "pull_request"]}, 'set events to ["push"]'),
+        ("POST", "hooks", hook | {"events": ["push", "release"]}, "does not send 'release'"),
+        ("POST", "hooks", hook | {"events": ["*"]}, 'set events to ["push"]'),
+        ("POST", "hooks", hook | {"events": ["pull_request"]}, 'must include "push"'),
         ("POST", "hooks", hook | {"events": []}, "active"),
         ("PUT", "collaborators/bob", {"permission": "maintain"}, "pull, push or admin"),
         ("PUT", "collaborators/qa", None, "no such account", 404),
@@ -259,7 +263,7 @@ async def check_hooks(here, ada, root):
 
     body = {
         "name": "web",
-        "events": ["push"],
+        "events": ["push", "pull_request"],
         "config": {"url": URL, "secret": "first sécret", "insecure_ssl": 0},
     }
     made = await ada.shows("Hook", "POST", "hooks", body, 201)
@@ -271,6 +275,14 @@ async def check_hooks(here, ada, root):
         "insecure_ssl": "0",
     }
     assert await ada.shows("Hook", "GET", "hooks") == [made] == [await root.get(path)]
+    assert made["events"] == ["push", "pull_request"]
+    edit = {"add_events": ["issues"], "remove_events": ["pull_request"]}
+    edited = await ada.shows("Hook", "PATCH", path, edit)
+    assert edited["events"] == ["push", "issues"]
+    await ada.refuses("PATCH", path, {"add_events": ["status"]}, "does not send 'status'")
+    with patch.object(Feature.UNUSED_EVENTS, "level", 99):
+        edited = await ada.shows("Hook", "PATCH", path, {"events": body["events"]})
+    assert edited["events"] == ["push"], "the previous release could not read the others"
     await ada.refuses("POST", "hooks", body, "already exists")
     await ada("POST", f"{path}/pings", status=204)
     assert (await event("first sécret", form=True)).hook_id == made["id"]

@@ -100,9 +100,6 @@ async def test_alternative_urls_redirect_to_the_canonical_page(here: WebSite, yo
         "/?q=20261226-0123456789abcdef0123": "/-/push/20261226-0123456789abcdef0123",
     }.items():
         assert (await you.get(path)).headers["location"] == to
-    moved = await ask(you.app, "GET", f"/{WEB}/info/refs?service=git-upload-pack")
-    assert moved.status == 301
-    assert moved.headers["location"] == f"/{WEB}.git/info/refs?service=git-upload-pack"
     assert (await you.get(f"/{WEB}/raw/feature/x/src/a")).body == b"1"
     assert b"Disallow: /*/*/blame/" in (await ask(you.app, "GET", "/robots.txt")).body
     assert (await you.get("/health")).json["ready"], "REST stays REST for a browser"
