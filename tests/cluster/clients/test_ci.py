@@ -1,0 +1,183 @@
+"""Runs the recipes of docs/use/ci.md with the real tools, against three nodes behind HAProxy.
+Only the addresses differ from the page: they are all on loopback."""
+
+import io
+import json
+import os
+import re
+import shutil
+import subprocess
+import sys
+import tarfile
+from contextlib import ExitStack, closing
+
+import pytest
+import urllib3
+
+from tests import ROOT
+from tests.support.cluster.harness import NODES, Cluster, Work, free_port_range, git_environment
+from tests.support.transcript import Shell
+from tests.support.waiting import wait
+
+FOLDERS = [f"{sys.prefix}/{each}" for each in ("bin", "buildbot/bin", "goreleaser/bin")]
+PATH = os.pathsep.join([*FOLDERS, os.environ["PATH"]])
+BALANCER = """listen git
+  mode tcp
+  retries 3
+  option redispatch 1
+  timeout connect 2s
+  timeout client 10m
+  timeout server 10m
+  default-server check inter 1s fall 2
+"""
+ARCHIVE_ONLY = """version: 2
+builds: [{skip: true}]
+archives: [{meta: true, name_template: web, files: [Makefile]}]
+"""
+
+
+def needs(program):
+    is_missing = not shutil.which(program, path=PATH)
+    return pytest.mark.skipif(is_missing, reason=f"{program} is missing; run: make test-tools")
+
+
+pytestmark = [pytest.mark.long, needs("haproxy")]
+
+
+class Team:
+    """An admin's shell, and a working copy of ``acme/web``."""
+
+    def __init__(self, folder, stack):
+        port = free_port_range(2)
+        self.site = f"http://127.0.0.1:{port}"
+        ci = f"http://127.0.0.1:{port + 1}"
+        page = (ROOT / "docs/use/ci.md").read_text()
+        page = page.replace("https://git.example.org", self.site)
+        self.page = page.replace("https://ci.example.org", ci).replace(":8010:", f":{port + 1}:")
+
+        settings = {
+            "GITQUORUM_ACCESS": "tokens",
+            "GITQUORUM_HOOK_TARGETS": json.dumps([ci]),
+            "GITQUORUM_PUBLIC_URL": self.site,
+            "GITQUORUM_OUTAGE_WAIT_S": "10",
+        }
+        self.cluster = stack.enter_context(closing(Cluster(folder, "direct", settings=settings)))
+        self.cluster.up()
+        self._start_balancer(folder / "haproxy.cfg", port, stack)
+
+        self.token = self.cluster.cli("user", "add", "bob", "--admin", "--json").json()["token"]
+        environment = git_environment(
+            PATH=PATH, HOME=str(folder), GITQUORUM_HOME=str(self.cluster.home)
+        )
+        self.shell = stack.enter_context(closing(Shell(folder, environment)))
+        self.run("gitquorum group add acme && gitquorum repo create acme/web")
+        self.work = Work.init(folder / "web")
+        self.work.git("remote", "add", "origin", f"{self.site}/acme/web")
+        self.work.git("config", "http.followRedirects", "false")
+        self.work.git("config", "http.extraHeader", f"Authorization: Bearer {self.token}")
+        self.commit("echo first")
+        self.work.git("push", "origin", "main")
+
+    def _start_balancer(self, file, port, stack):
+        servers = [
+            f"  server node-{node} {self.cluster.url(node).removeprefix('http://')}\n"
+            for node in NODES
+        ]
+        file.write_text(f"{BALANCER}  bind 127.0.0.1:{port}\n{''.join(servers)}")
+        process = stack.enter_context(subprocess.Popen(["haproxy", "-db", "-f", file]))
+        stack.callback(process.kill)
+
+    def block(self, text):
+        """Returns the page's only code block that contains ``text``."""
+        (found,) = (each for each in self.page.split("```")[1::2] if text in each)
+        return found.partition("\n")[2]
+
+    def run(self, command):
+        ended = self.shell.run(command, 120)
+        assert ended.code == 0, ended.output
+        return ended.output
+
+    def commit(self, test_command):
+        (self.work.path / "Makefile").write_text(f"test:\n\t{test_command}\n")
+        self.work.git("add", ".")
+        self.work.git("commit", "--message", test_command)
+
+    def get(self, url):
+        answer = urllib3.request("GET", url, headers={"Authorization": f"Bearer {self.token}"})
+        assert answer.status == 200, answer.data
+        return answer
+
+    def api(self, path):
+        return self.get(f"{self.site}/api/v3/repos/acme/web/{path}").json()
+
+    def build(self, branch):
+        """Pushes to the branch, and returns the result that CI reports."""
+        self.work.git("push", "origin", f"HEAD:refs/heads/{branch}")
+        path = f"commits/{self.work.tip()}/status"
+        wait(lambda: self.api(path)["state"] != "pending", 120, "the build has ended")
+        return self.api(path)["state"]
+
+    def has_sent_events(self, node):
+        metrics = urllib3.request("GET", self.cluster.metrics_url(node)).data.decode()
+        return re.search(r'hook_events_total\{told="ok"\} [1-9]', metrics)
+
+
+@pytest.fixture
+def team(tmp_path):
+    with ExitStack() as stack:
+        yield Team(tmp_path, stack)
+
+
+@pytest.fixture
+def buildbot(team, tmp_path):
+    team.run(team.block("token create builds"))
+    (secret,) = re.findall(r"whsec_\S+", team.run(team.block("hook add")))
+    (tmp_path / "master.cfg").write_text(team.block("BuildmasterConfig"))
+    # On busy cores, Buildbot starts more slowly than its command expects.
+    team.run(f"HOOK_SECRET={secret}; export START_TIMEOUT=100")
+    try:
+        team.run(team.block("buildbot start"))
+        yield
+    finally:
+        team.run("kill -KILL $(cat twistd.pid) || true")
+
+
+@needs("buildbot")
+@pytest.mark.usefixtures("buildbot")
+def test_only_commits_that_buildbot_has_passed_reach_main_even_if_a_node_dies(team):
+    team.run(team.block("hook test"))
+    team.run(team.block("repo protect"))
+
+    team.commit("false")
+    assert team.build("red") == "failure"
+    refused = team.work.git("push", "origin", "main", ok=False)
+    assert refused.code == 1
+    assert "ci/build" in refused.err
+
+    team.cluster.kill(next(filter(team.has_sent_events, NODES)))
+    team.commit("true")
+    assert team.build("green") == "success"
+    assert "committed on 2/3" in team.work.git("push", "origin", "main").err
+
+    team.run("for n in $(seq 500); do git -C web commit -q --allow-empty -m $n; done")
+    assert team.build("large") == "success"
+    team.work.git("push", "origin", "main")
+    assert team.api("branches/main")["commit"]["sha"] == team.work.tip()
+
+
+@needs("goreleaser")
+def test_goreleaser_publishes_a_release_with_its_files(team):
+    (team.work.path / ".goreleaser.yaml").write_text(ARCHIVE_ONLY + team.block("github_urls"))
+    team.commit("true")
+    team.work.git("tag", "v1.0.0")
+    team.work.git("push", "origin", "main", "v1.0.0")
+
+    team.run(team.block("token create releases"))
+    team.run("cd web && goreleaser release")
+
+    (release,) = team.api("releases")
+    assert (release["tag_name"], release["draft"]) == ("v1.0.0", False)
+    urls = {each["name"]: each["browser_download_url"] for each in release["assets"]}
+    assert set(urls) == {"web.tar.gz", "web_1.0.0_checksums.txt"}
+    with tarfile.open(fileobj=io.BytesIO(team.get(urls["web.tar.gz"]).data)) as archive:
+        assert archive.getnames() == ["Makefile"]
