@@ -31,6 +31,7 @@ BALANCER = """listen git
   default-server check inter 1s fall 2
 """
 ARCHIVE_ONLY = """version: 2
+gomod: {gobinary: "true"}  # nothing is compiled, so Go need not be installed
 builds: [{skip: true}]
 archives: [{meta: true, name_template: web, files: [Makefile]}]
 """
@@ -118,7 +119,7 @@ class Team:
         return self.api(path)["state"]
 
     def has_sent_events(self, node):
-        metrics = urllib3.request("GET", self.cluster.metrics_url(node)).data.decode()
+        metrics = urllib3.request("GET", f"{self.cluster.metrics_url(node)}/metrics").data.decode()
         return re.search(r'hook_events_total\{told="ok"\} [1-9]', metrics)
 
 
@@ -154,7 +155,8 @@ def test_only_commits_that_buildbot_has_passed_reach_main_even_if_a_node_dies(te
     assert refused.code == 1
     assert "ci/build" in refused.err
 
-    team.cluster.kill(next(filter(team.has_sent_events, NODES)))
+    senders = wait(lambda: list(filter(team.has_sent_events, NODES)), 30, "an event is counted")
+    team.cluster.kill(senders[0])
     team.commit("true")
     assert team.build("green") == "success"
     assert "committed on 2/3" in team.work.git("push", "origin", "main").err
