@@ -34,12 +34,12 @@ from api.replicate import Replicate, require_mutual_tls
 from api.request_log import RequestLog
 from api.rest import openapi
 from api.rest.access import AccessRoutes
-from api.rest.departures import DepartureRoutes
 from api.rest.hooks import HookRoutes
 from api.rest.last_use import LastUseRoutes
 from api.rest.mirrors import MirrorRoutes
 from api.rest.missing_files import MissingFileRoutes
 from api.rest.names import NameRoutes
+from api.rest.offboarding import OffboardingRoutes
 from api.rest.operations.backups import BackupRoutes
 from api.rest.operations.bucket import BucketRoutes
 from api.rest.operations.drills import DrillRoutes
@@ -152,7 +152,7 @@ def create_app(
         OutpostRoutes(service, config).router,
         TransactionRoutes(service).router,
         AccessRoutes(service, config).router,
-        DepartureRoutes(service, config).router,
+        OffboardingRoutes(service, config).router,
         LastUseRoutes(service).router,
         ExpiryRoutes(service).router,
         QuotaRoutes(service).router,

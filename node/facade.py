@@ -20,13 +20,13 @@ from node.service.cluster.link_survey import LinkSurvey
 from node.service.cluster.nodes import NodeService
 from node.service.cluster.overview import NodeOverview
 from node.service.cluster.status import NodeStatus
-from node.service.departures.departures import Departures
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
 from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.metadata.store import MetadataStore
+from node.service.offboarding.offboarding import Offboarding
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -77,7 +77,7 @@ class Service:
     snapshots: NodeSnapshots
     restorations: Restorations
     edits: AccessEdits
-    departures: Departures
+    offboarding: Offboarding
     access_log: AccessLogReader
     hooks: HookService
     mirrors: MirrorService

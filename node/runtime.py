@@ -120,8 +120,6 @@ from node.service.cluster.readiness import NodeReadiness
 from node.service.cluster.shared_keys import SharedKeyService
 from node.service.cluster.status import DataStatus, NodeStatus
 from node.service.degradation import Degradation
-from node.service.departures.cleanup import Cleanup
-from node.service.departures.departures import Departures
 from node.service.disk import Disk
 from node.service.lfs.archives import LargeFileArchives
 from node.service.lfs.files import LargeFileService
@@ -131,6 +129,8 @@ from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
+from node.service.offboarding.cleanup import Cleanup
+from node.service.offboarding.offboarding import Offboarding
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -1006,7 +1006,7 @@ def _client_service(
             writes=writes,
         ),
         edits=edits,
-        departures=Departures(
+        offboarding=Offboarding(
             config=env.config,
             journal=journal,
             cluster=cluster,

@@ -6,7 +6,7 @@ from itertools import islice
 from typing import Any
 
 from node.access import parts
-from node.access.departure.removed import without_removed
+from node.access.offboarding.removed import without_removed
 from node.access.records import Record, as_json, collections_of, encode, parts_of, with_fields
 from node.access.state import AccessState
 

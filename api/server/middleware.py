@@ -46,7 +46,7 @@ from node.ports.errors import (
 )
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
-from node.service.departures.departures import OwnerAbsent
+from node.service.offboarding.offboarding import OwnerAbsent
 
 log = structlog.get_logger(__name__)
 

@@ -142,9 +142,9 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             rename="access.renames:user",
             link="access.links:link",
             unlink="access.links:unlink",
-            disable="access.departure:disable",
+            disable="access.offboarding:disable",
             enable="access.users:enable",
-            remove="access.departure:remove_user",
+            remove="access.offboarding:remove_user",
         ),
         "group": _group(
             "Manage groups. A member's role applies to all of the group's repositories.",
@@ -153,7 +153,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             edit="access.groups:edit",
             rename="access.renames:group",
             set="access.groups:set_member",
-            remove="access.departure:remove_group",
+            remove="access.offboarding:remove_group",
         ),
         "token": _group(
             "Manage access tokens: your own, unless --user or --repo is given.",

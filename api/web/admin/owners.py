@@ -12,7 +12,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
 from api.web import account, forms, paging, roles, rules
-from api.web.admin import departure
+from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access import links
@@ -149,7 +149,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
 async def change(req: PageRequest) -> Page | Response:
     changes = _OF_AN_ACCOUNT if isinstance(await _find(req), User) else _OF_A_GROUP
     return await forms.submit(
-        req, {"rename": _rename, "remove": departure.remove, **changes}, _page
+        req, {"rename": _rename, "remove": offboarding.remove, **changes}, _page
     )
 
 
@@ -274,7 +274,7 @@ _OF_A_GROUP: dict[str, forms.Change] = {"creators": _set_creators, **roles.CHANG
 _OF_AN_ACCOUNT: dict[str, forms.Change] = {
     "link": _link,
     "unlink": _unlink,
-    "disable": departure.disable,
+    "disable": offboarding.disable,
     **dict.fromkeys(_FLAGS, _set_flag),
     **account.CHANGES,
 }

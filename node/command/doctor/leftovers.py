@@ -4,8 +4,8 @@ credentials, webhooks, locks, and whatever has no admin."""
 from contextlib import suppress
 from itertools import islice
 
-from node.answers.departures import Leftover, LeftoverPage
 from node.answers.names import RenamePage
+from node.answers.offboarding import Leftover, LeftoverPage
 from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages

@@ -3,7 +3,7 @@
     model.py      accounts, groups, repositories and credentials, by identity
     decisions.py  what the manual allows a caller to do
     facts.py      the model and the cluster's records in one form, so that they can be compared
-    commands.py   what the manual says that each command does; ``departures.py`` has those for
+    commands.py   what the manual says that each command does; ``offboarding.py`` has those for
                   someone who leaves
     edits.py      runs commands, alone or at once, and judges their outcome
     probes.py     tests decisions with real requests

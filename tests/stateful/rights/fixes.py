@@ -3,7 +3,7 @@
 
 from api.rest import access as access_routes
 from node.access import hook_listing, log, protect
-from node.access.departure.survey import Survey
+from node.access.offboarding.survey import Survey
 from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
 from node.backup import backup
@@ -16,8 +16,8 @@ from node.command.access import protect as protect_command
 from node.command.audit import audit
 from node.command.repo import names as repository_names
 from node.service.admin import access_edits
-from node.service.departures.departures import Departures
 from node.service.metadata import required, retention
+from node.service.offboarding.offboarding import Offboarding
 from node.service.write.protection import Protector
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 
@@ -64,14 +64,14 @@ _FIXES = (
         "hand_over_a_rule",
         "A preview lists what the hand-over changes.",
         rewritten(
-            Departures, "page", ("*_remedies(departure, page.effects, in_trash=False).items()", "")
+            Offboarding, "page", ("*_remedies(departure, page.effects, in_trash=False).items()", "")
         ),
     ),
     _fix(
         "result",
         "hand_over_a_rule",
         "A result lists what the hand-over has changed.",
-        rewritten(Departures, "settle", (", changes=changes", "")),
+        rewritten(Offboarding, "settle", (", changes=changes", "")),
     ),
     _fix(
         "transfer-result",
@@ -291,7 +291,7 @@ _FIXES = (
         "former-name-successor",
         "hand_over_a_rule",
         "A hand-over to a former name says that the account was renamed.",
-        rewritten(Departures, "_survey", ("access.present_owner(successor)", "successor")),
+        rewritten(Offboarding, "_survey", ("access.present_owner(successor)", "successor")),
     ),
     _fix(
         "mirror-hidden",

@@ -13,10 +13,10 @@ from typing import Any
 
 from msgspec.structs import asdict
 
-from node.access.departure.effects import Effect
 from node.access.edit import TokenExists, edited
 from node.access.last_use import LastUse
 from node.access.log import RecordChange
+from node.access.offboarding.effects import Effect
 from node.access.records import check_name, encode, tag_of, tokens_of
 from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import Token, sha256_of
@@ -42,7 +42,7 @@ from node.service.admin.access_edits import Edited, NewToken, TokenRequest
 from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
-from node.service.departures.departures import EffectPage
+from node.service.offboarding.offboarding import EffectPage
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked

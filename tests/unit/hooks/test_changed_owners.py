@@ -3,7 +3,7 @@ change."""
 
 import pytest
 
-from node.service.departures.departures import Departure
+from node.service.offboarding.offboarding import OffboardingRequest
 from node.service.repositories import owner_renames
 from tests.support.in_process.hook_owners import listed, pushed, undelete
 from tests.support.in_process.names import committed
@@ -21,7 +21,7 @@ async def rename(world, old, new):
 
 
 async def effects(world, name):
-    page = await world.service.departures.page(OPERATOR, Departure(name, True), "", 100)
+    page = await world.service.offboarding.page(OPERATOR, OffboardingRequest(name, True), "", 100)
     return {each.text: each.fate for each in page.effects}
 
 
@@ -97,8 +97,8 @@ async def test_a_handover_does_not_resume_a_hook_whose_creator_had_lost_the_righ
         await world.make("eve/web")
         await world.edit({"hook:old": HOOK | {"repos": ["eve/web"], "owned": False}})
         await world.edit({"bob": patch})
-        await world.service.departures.settle(
-            OPERATOR, Departure("bob", patch is None, True, "ada"), ""
+        await world.service.offboarding.settle(
+            OPERATOR, OffboardingRequest("bob", patch is None, True, "ada"), ""
         )
         await world.move("eve/web", ["private"])
         await world.settle()
@@ -133,7 +133,9 @@ async def test_at_level_3_a_handover_resumes_only_the_hooks_whose_creator_had_th
         assert any(
             "adopt old" in text and "finalized" in text for text in await effects(world, "bob")
         )
-        await world.service.departures.settle(OPERATOR, Departure("bob", False, False, "ada"), "")
+        await world.service.offboarding.settle(
+            OPERATOR, OffboardingRequest("bob", False, False, "ada"), ""
+        )
         await world.move("eve/web", ["private"])
         await world.move("eve/shared", ["shared"])
         await world.settle()

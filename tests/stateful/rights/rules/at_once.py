@@ -2,9 +2,9 @@
 other has read."""
 
 from tests.stateful.rights import commands
-from tests.stateful.rights.departures import depart
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import OPERATOR, Credential
+from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.rules import EDITS, credentials, owners, protection, repositories, rule
 from tests.stateful.rights.scenario import TEMPLATE, TEMPLATE_REFS
 

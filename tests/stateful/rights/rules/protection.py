@@ -2,9 +2,9 @@
 
 from tests.stateful.rights import commands, probes
 from tests.stateful.rights.decisions import HIDDEN_BRANCHES, Request
-from tests.stateful.rights.departures import depart
 from tests.stateful.rights.edits import perform
 from tests.stateful.rights.model import ADAS_TOKEN, OPERATOR, Credential
+from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.probes import COMMITS, FIRST, RELEASE, SECOND, probe
 from tests.stateful.rights.rules import edit, rule
 from tests.stateful.scenario import require

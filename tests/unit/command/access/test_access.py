@@ -18,17 +18,17 @@ from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
 from node.command.access import (
-    departure,
     groups,
     jobs,
     links,
     log,
+    offboarding,
     protect,
     tokens,
     transfer,
     users,
 )
-from node.command.access.departure import Choices
+from node.command.access.offboarding import Choices
 from node.command.access.tokens import Holder, whose
 from node.command.output import Output
 from node.command.repo import settings
@@ -128,7 +128,7 @@ def test_an_invalid_name_is_refused_before_any_request(
 def test_disabling_a_user_lists_tokens_that_the_user_may_know(
     node: AccessNode, capsys: Capture
 ) -> None:
-    departure.disable(node.url, "bob", Output(), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Output(), Choices(), lambda _: None)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
     assert all(words in said.splitlines()[0] for words in ("bob is locked out", "10 s"))
@@ -150,7 +150,7 @@ def test_a_revocation_lists_the_credentials_that_the_user_created(
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
     tokens.revoke_all(node.url, Holder("bob"), Output())
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
-    departure.remove_user(node.url, "bob", Output(), Choices(), lambda _: True)
+    offboarding.remove_user(node.url, "bob", Output(), Choices(), lambda _: True)
     assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
 
 
@@ -169,9 +169,9 @@ def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
     node: AccessNode,
 ) -> None:
     with refused(Exit.FAILED, "bob was not removed"):
-        departure.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: False)
+        offboarding.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: False)
     assert node.record("bob")["kind"] == "user"
-    departure.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: True)
+    offboarding.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: True)
     with refused(Exit.USAGE, "never used again"):
         users.add(node.url, "bob", Recorder(), admin=False)
 
@@ -179,7 +179,7 @@ def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
 def test_the_user_list_includes_all_pages_and_the_details_of_each_user(
     node: AccessNode, capsys: Capture
 ) -> None:
-    departure.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
     capsys.readouterr()
     users.show_list(node.url, Output())
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
@@ -230,10 +230,10 @@ def test_a_group_has_members_with_roles(node: AccessNode, capsys: Capture) -> No
 def test_only_an_existing_user_or_group_can_be_removed(node: AccessNode) -> None:
     before = node.state.records
     for remove, name, said in (
-        (departure.remove_group, "bob", "bob is a user, not a group"),
-        (departure.remove_user, "acme", "acme is a group, not a user"),
-        (departure.remove_group, "amce", "there is no group amce"),
-        (departure.remove_user, "bbo", "there is no account bbo"),
+        (offboarding.remove_group, "bob", "bob is a user, not a group"),
+        (offboarding.remove_user, "acme", "acme is a group, not a user"),
+        (offboarding.remove_group, "amce", "there is no group amce"),
+        (offboarding.remove_user, "bbo", "there is no account bbo"),
     ):
         with refused(Exit.NOT_FOUND, said):
             remove(node.url, name, Recorder(), Choices(), lambda _: True)
@@ -574,7 +574,7 @@ def test_an_import_restores_what_was_exported(
     file.write_text(capsys.readouterr().out)
     assert transfer.import_(node.url, file, Recorder(), yes=True) == {}
     before = {name: node.record(name) for name in WORLD}
-    departure.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
     tokens.revoke_all(node.url, Holder("alice/project"), Recorder())
     users.add(node.url, "eve", Recorder(as_json=True), admin=True)
     capsys.readouterr()
@@ -605,7 +605,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
     }
     (tmp_path / "file").write_text(json.dumps(wanted))
     users.add(node.url, "carol", Recorder(as_json=True), admin=False)
-    departure.remove_user(node.url, "carol", Recorder(), Choices(), lambda _: True)
+    offboarding.remove_user(node.url, "carol", Recorder(), Choices(), lambda _: True)
     output = Recorder()
     transfer.import_(node.url, tmp_path / "file", output, yes=True)
     assert node.record("bob")["disabled"]
@@ -627,7 +627,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
 def test_importing_an_invalid_file_changes_nothing(
     node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
 ) -> None:
-    departure.disable(node.url, "bob", Recorder(), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Recorder(), Choices(), lambda _: None)
     (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
     with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=yes)

@@ -1,5 +1,5 @@
 """Lists the effects of disabling or removing an account or a group, and revokes or hands over what
-is left. The command, REST and the web UI all use ``Departures.page``. Every method needs a cluster
+is left. The command, REST and the web UI all use ``Offboarding.page``. Every method needs a cluster
 admin.
 
 A page examines at most ``EXAMINED_MAX`` records or entries, so it may be empty although more
@@ -15,10 +15,10 @@ from itertools import islice
 from typing import NamedTuple
 
 from node.access.changes import SettingChange, changes_of
-from node.access.departure.effects import Effect, Patch, joined
-from node.access.departure.removed import removed_names
-from node.access.departure.survey import Section, Survey
 from node.access.edit import edited
+from node.access.offboarding.effects import Effect, Patch, joined
+from node.access.offboarding.removed import removed_names
+from node.access.offboarding.survey import Section, Survey
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
 from node.access.rules import Credential, Right
 from node.catalog.index import Kind
@@ -32,10 +32,10 @@ from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.lists import ListWriter, NotWritten
-from node.service.departures.cleanup import Cleanup
-from node.service.departures.held_locks import held_locks
-from node.service.departures.patches import trash_changes, trash_patched, write_in_steps
 from node.service.lfs.locks import LockService
+from node.service.offboarding.cleanup import Cleanup
+from node.service.offboarding.held_locks import held_locks
+from node.service.offboarding.patches import trash_changes, trash_patched, write_in_steps
 from node.service.read.directory import Directory
 
 EXAMINED_MAX = 1000
@@ -53,7 +53,7 @@ class OwnerAbsent(RecordRefused):
 
 
 @dataclass(frozen=True, slots=True)
-class Departure:
+class OffboardingRequest:
     """What is to happen to an account or a group, and to what it leaves behind."""
 
     name: str
@@ -71,7 +71,7 @@ class EffectPage(NamedTuple):
     """What the departure would change in the records, or what ``settle`` has changed."""
 
 
-class Departures:
+class Offboarding:
     def __init__(
         self,
         config: Config,
@@ -95,7 +95,7 @@ class Departures:
         self._writer = writer
 
     async def page(
-        self, by: Credential, departure: Departure, cursor: str, limit: int
+        self, by: Credential, departure: OffboardingRequest, cursor: str, limit: int
     ) -> EffectPage:
         """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The
         first page also has the disabling or the removal itself. Raises ``AccessRefused``,
@@ -115,7 +115,9 @@ class Departures:
             changes += trash_changes(access, RepoId(key), fields)
         return page._replace(changes=changes)
 
-    async def settle(self, by: Credential, departure: Departure, cursor: str) -> EffectPage:
+    async def settle(
+        self, by: Credential, departure: OffboardingRequest, cursor: str
+    ) -> EffectPage:
         """Applies the departure's remedies to one page, and returns the effects that had one. It
         neither disables nor removes. After an error, some remedies may have been applied, and the
         call can be repeated."""
@@ -187,7 +189,7 @@ class Departures:
         # Refresh if possible; without a majority, local records are still useful.
         await self._access.try_refresh()
 
-    def _survey(self, departure: Departure) -> Survey:
+    def _survey(self, departure: OffboardingRequest) -> Survey:
         access = self._access.state
         name = departure.name
         successor = departure.successor
@@ -330,13 +332,13 @@ class Departures:
             yield "~", [Effect("unknown", "lock", "", "", text)]
 
 
-def remedy_of(departure: Departure) -> Callable[[Effect], str | None]:
+def remedy_of(departure: OffboardingRequest) -> Callable[[Effect], str | None]:
     return lambda effect: effect.remedy(
         revoke=departure.revoke, hand_over=bool(departure.successor)
     )
 
 
-def _remedies(departure: Departure, effects: Sequence[Effect], *, in_trash: bool) -> Patch:
+def _remedies(departure: OffboardingRequest, effects: Sequence[Effect], *, in_trash: bool) -> Patch:
     """Returns the patch that revokes or hands over these effects, for either the records or the
     trash."""
     chosen = remedy_of(departure)

@@ -11,7 +11,7 @@ from itertools import islice
 
 import structlog
 
-from node.access.departure.removed import cleanups, is_removed, removed_names
+from node.access.offboarding.removed import cleanups, is_removed, removed_names
 from node.access.records import RecordRefused
 from node.access.rules import Credential
 from node.common.backoff import Backoff
@@ -20,7 +20,7 @@ from node.ports.errors import ListUnreadable, NodeError
 from node.protocol.model.ids import NodeId
 from node.service.access.authorizer import Access
 from node.service.admin.access_edits import AccessEdits
-from node.service.departures.patches import STEP_RECORDS_MAX, write_in_steps
+from node.service.offboarding.patches import STEP_RECORDS_MAX, write_in_steps
 
 FIRST_PASS_S = 300.0
 PASS_EVERY_S = 86_400.0

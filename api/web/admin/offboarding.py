@@ -6,10 +6,10 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.departure.effects import HEADINGS, Effect
+from node.access.offboarding.effects import HEADINGS, Effect
 from node.common.text.access_records import sentence_of
 from node.protocol.model.names import check_owner
-from node.service.departures.departures import Departure
+from node.service.offboarding.offboarding import OffboardingRequest
 
 SHOWN_MAX = 500
 PAGES_MAX = 20
@@ -45,14 +45,14 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
     return forms.redirect(f"{listing}?done=remove")
 
 
-async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departure:
+async def _confirmed(req: PageRequest, fields: Fields, message: str) -> OffboardingRequest:
     """Returns what the user has confirmed. A handover widens access, so it needs the token again.
     If the user has chosen another successor than the page was made for, it is shown again with what
     that account would gain."""
     name = req.parts["name"]
     action = fields["do"]
     successor = fields.get("successor", "").strip().lower()
-    departure = Departure(
+    departure = OffboardingRequest(
         name, action == "remove", "revoke" in fields, successor and check_owner(successor)
     )
     effects: list[Effect] = []
@@ -60,7 +60,7 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
     cursor: str | None = ""
     for _ in range(PAGES_MAX):
         if cursor is not None and len(effects) < SHOWN_MAX:
-            page = await req.service.departures.page(
+            page = await req.service.offboarding.page(
                 req.by, departure, cursor, SHOWN_MAX - len(effects)
             )
             effects = effects + page.effects
@@ -88,18 +88,18 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Departur
     return departure
 
 
-async def _settle(req: PageRequest, departure: Departure) -> None:
+async def _settle(req: PageRequest, departure: OffboardingRequest) -> None:
     cursor: str | None = "" if departure.revoke or departure.successor else None
     for _ in range(PAGES_MAX):
         if cursor is not None:
-            cursor = (await req.service.departures.settle(req.by, departure, cursor)).next
+            cursor = (await req.service.offboarding.settle(req.by, departure, cursor)).next
     if cursor is not None:
         raise NotDone(
             f"Not finished: too much is left for one request. Run: {_command(req, departure)}"
         )
 
 
-def _command(req: PageRequest, departure: Departure) -> str:
+def _command(req: PageRequest, departure: OffboardingRequest) -> str:
     kind = "user" if req.parts["kind"] == "account" else "group"
     options = (" --revoke" if departure.revoke else "") + (
         f" --hand-over {departure.successor}" if departure.successor else ""

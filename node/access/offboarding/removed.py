@@ -9,8 +9,8 @@ from heapq import merge
 from itertools import groupby
 from typing import Any
 
-from node.access.departure.effects import Patch
-from node.access.departure.remaining import Remaining
+from node.access.offboarding.effects import Patch
+from node.access.offboarding.remaining import Remaining
 from node.access.records import NAME_LISTS, Removed, protect_of
 from node.access.state import AccessState
 from node.access.terms import Term

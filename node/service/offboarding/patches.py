@@ -9,9 +9,9 @@ from msgspec.structs import replace
 
 from node.access import parts
 from node.access.changes import SettingChange, between
-from node.access.departure.effects import Patch, still_applies
-from node.access.departure.survey import saved_settings
 from node.access.edit import CHANGED_BYTES_MAX
+from node.access.offboarding.effects import Patch, still_applies
+from node.access.offboarding.survey import saved_settings
 from node.access.records import RepositoryRecord, stored, tag_of, with_fields
 from node.access.rules import Credential
 from node.access.state import AccessState

@@ -2,9 +2,9 @@
 The rights change by exactly what the preview has listed."""
 
 from tests.stateful.rights import commands, facts
-from tests.stateful.rights.departures import depart
 from tests.stateful.rights.edits import perform, preview
 from tests.stateful.rights.model import OPERATOR
+from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.rules import credentials, edit, owners, rule, situation
 from tests.stateful.rights.rules.protection import RELEASES
 from tests.stateful.scenario import NoEffect, require

@@ -15,12 +15,12 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.departure import effects
-from node.answers.departures import LEFTOVERS_SHOWN, DeparturePage, Effect, Leftover, LeftoverPage
+from node.access.offboarding import effects
+from node.answers.offboarding import LEFTOVERS_SHOWN, DeparturePage, Effect, Leftover, LeftoverPage
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import check_owner
-from node.service.departures.departures import Departure, EffectPage, remedy_of
+from node.service.offboarding.offboarding import EffectPage, OffboardingRequest, remedy_of
 
 Owner = Annotated[
     str,
@@ -66,7 +66,7 @@ SETTLE_BODY = {
 }
 
 
-class DepartureRoutes:
+class OffboardingRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
         self._config = config
@@ -110,13 +110,15 @@ class DepartureRoutes:
     ) -> Response:
         """List what stops, survives or becomes unusable if an account or a group is disabled or
         removed. Changes nothing."""
-        departure = Departure(
+        departure = OffboardingRequest(
             check_owner(owner), action == "remove", revoke, hand_over and check_owner(hand_over)
         )
         await refresh_records(self._service.access, request.headers)
         shown = _shown(
             owner,
-            await self._service.departures.page(by(request), departure, read_cursor(cursor), limit),
+            await self._service.offboarding.page(
+                by(request), departure, read_cursor(cursor), limit
+            ),
         )
         choices = {
             "action": action,
@@ -135,11 +137,13 @@ class DepartureRoutes:
         there is none. This neither disables nor removes: PATCH /access does."""
         wish = await read_json(request, _Settle, self._config)
         successor = wish.hand_over and check_owner(wish.hand_over)
-        departure = Departure(check_owner(owner), wish.action == "remove", wish.revoke, successor)
+        departure = OffboardingRequest(
+            check_owner(owner), wish.action == "remove", wish.revoke, successor
+        )
         return answer(
             _shown(
                 owner,
-                await self._service.departures.settle(
+                await self._service.offboarding.settle(
                     by(request), departure, read_cursor(wish.cursor)
                 ),
                 departure,
@@ -148,7 +152,7 @@ class DepartureRoutes:
 
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
         """List the removed accounts and groups that have left something to revoke or hand over."""
-        found, after = await self._service.departures.leftovers(by(request), read_cursor(cursor))
+        found, after = await self._service.offboarding.leftovers(by(request), read_cursor(cursor))
         access = self._service.access.state
         admin = ""
         for candidate in chain([request.state.who.holder], access.admins()):
@@ -173,7 +177,7 @@ class DepartureRoutes:
         )
 
 
-def _shown(name: str, page: EffectPage, settled: Departure | None = None) -> DeparturePage:
+def _shown(name: str, page: EffectPage, settled: OffboardingRequest | None = None) -> DeparturePage:
     found = [_effect(each, remedy_of(settled)(each) if settled else None) for each in page.effects]
     following = page.next and write_cursor(page.next)
     return DeparturePage(

@@ -16,10 +16,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.access import hook_rights, parts
-from node.access.departure.effects import Effect, Fate, Kind, Patch
-from node.access.departure.remaining import Remaining
 from node.access.entries import inline
 from node.access.hooks import OPERATOR, PREFIX, Hook
+from node.access.offboarding.effects import Effect, Fate, Kind, Patch
+from node.access.offboarding.remaining import Remaining
 from node.access.protect import ALWAYS
 from node.access.records import (
     NAME_LISTS,

@@ -13,7 +13,7 @@ from node.client.rest import acting_with
 from node.command.doctor.leftovers import left_behind
 from node.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
-from node.service.departures import departures
+from node.service.offboarding import offboarding
 from node.service.read.reads import Consistency
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
@@ -106,7 +106,7 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(
         )
         assert "/secret" not in words(page) + printed.out
 
-        monkeypatch.setattr(departures, "EXAMINED_MAX", 1)
+        monkeypatch.setattr(offboarding, "EXAMINED_MAX", 1)
         paged = (await ran(shell, "user disable bob --dry-run"))["effects"]
         assert by_fate(paged) == BOBS
         assert world.service.access.state == before
@@ -231,7 +231,7 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
 ):
     root = await world.account("boss", admin=True)
     service = world.service
-    settle = service.departures.settle
+    settle = service.offboarding.settle
     late = tokens("late", "read")["read"] | {"by": "bob/browser"}
 
     async def overtaken(*arguments):
@@ -244,7 +244,7 @@ async def test_the_page_settles_what_an_account_creates_just_before_its_removal(
             raise Busy("try again")
         return await settle(*arguments)
 
-    monkeypatch.setattr(service.departures, "settle", overtaken)
+    monkeypatch.setattr(service.offboarding, "settle", overtaken)
     answer = await root.post(
         "/-/admin/accounts/bob",
         {"do": "remove", "sure": "yes", "revoke": "yes", "token": root.token},

@@ -11,9 +11,9 @@ from node.access.rules import Credential
 from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.service.departures import cleanup
-from node.service.departures.departures import Departure
-from node.service.departures.patches import trash_patched, write_in_steps
+from node.service.offboarding import cleanup
+from node.service.offboarding.offboarding import OffboardingRequest
+from node.service.offboarding.patches import trash_patched, write_in_steps
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.values.access import group, tokens, user
 from tests.support.values.ssh import public_line
@@ -45,8 +45,8 @@ async def listed(cluster, fate, name="bob"):
     found = []
     cursor = ""
     while cursor is not None:
-        _, effects, cursor, _ = await cluster[B].service.departures.page(
-            OPERATOR, Departure(name, True), cursor, 40
+        _, effects, cursor, _ = await cluster[B].service.offboarding.page(
+            OPERATOR, OffboardingRequest(name, True), cursor, 40
         )
         found += [each.text for each in effects if each.fate == fate]
     return found
@@ -81,8 +81,8 @@ async def listed(cluster, fate, name="bob"):
 async def test_refs_are_unusable_only_if_nobody_satisfies_all_rules(rules, unusable):
     async with company(protect=rules) as cluster:
         assert await listed(cluster, "unusable") == unusable
-        await cluster[A].service.departures.settle(
-            OPERATOR, Departure("bob", True, successor="ada"), ""
+        await cluster[A].service.offboarding.settle(
+            OPERATOR, OffboardingRequest("bob", True, successor="ada"), ""
         )
         assert await listed(cluster, "unusable") == []
 
@@ -95,13 +95,13 @@ async def test_a_successor_joins_the_rule_and_is_told_what_else_it_needs():
     }
     async with company(protect=rules) as cluster:
         service = cluster[A].service
-        departure = Departure("bob", True, successor="eve")
-        planned = await service.departures.page(OPERATOR, departure, "", 100)
+        departure = OffboardingRequest("bob", True, successor="eve")
+        planned = await service.offboarding.page(OPERATOR, departure, "", 100)
         assert any(
             each.text.endswith("gitquorum repo grant acme/web eve write")
             for each in planned.effects
         )
-        await service.departures.settle(OPERATOR, departure, "")
+        await service.offboarding.settle(OPERATOR, departure, "")
         await service.access.refresh()
         now = service.access.state.named(WEB.key)
         assert now.grants == {}
@@ -126,8 +126,8 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
         cursor = ""
         while cursor is not None:
             cursor = (
-                await service.departures.settle(
-                    OPERATOR, Departure("bob", True, True, "eve"), cursor
+                await service.offboarding.settle(
+                    OPERATOR, OffboardingRequest("bob", True, True, "eve"), cursor
                 )
             ).next
         await edit(cluster, {"bob": None})
@@ -221,7 +221,7 @@ async def test_what_an_account_did_under_a_former_name_is_found():
         with pytest.raises(RecordRefused, match="renamed to rob"):
             await listed(cluster, "survives", "bob")
         await edit(cluster, {"rob": None})
-        found, _ = await service.departures.leftovers(OPERATOR, "")
+        found, _ = await service.offboarding.leftovers(OPERATOR, "")
         assert {name: [each.text for each in effects] for name, effects in found.items()} == {
             "rob": left
         }
@@ -257,13 +257,13 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
             "the token t1 of acme/web, which bob created; "
             "it works again if the repository leaves the trash"
         ) in shown
-        assert len((await service.departures.leftovers(OPERATOR, ""))[0]["bob"]) == len(shown)
+        assert len((await service.offboarding.leftovers(OPERATOR, ""))[0]["bob"]) == len(shown)
 
         cursor = ""
         while cursor is not None:
             cursor = (
-                await service.departures.settle(
-                    OPERATOR, Departure("bob", True, revoke, "eve"), cursor
+                await service.offboarding.settle(
+                    OPERATOR, OffboardingRequest("bob", True, revoke, "eve"), cursor
                 )
             ).next
         assert await listed(cluster, "survives") == []

@@ -9,9 +9,9 @@ from urllib.parse import quote
 
 import typer
 
-from node.access.departure.effects import HEADINGS
+from node.access.offboarding.effects import HEADINGS
 from node.answers.access import SettingChange, WhoAmI
-from node.answers.departures import DeparturePage, Effect
+from node.answers.offboarding import DeparturePage, Effect
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
 from node.client.records import Patch, applied, check_kind, made_by, owned_by, owner_name
