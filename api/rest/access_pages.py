@@ -61,4 +61,8 @@ def _portion(record: Record, after: str, limit: int) -> tuple[Record, str]:
         each: {key: value for field, key, value in taken[:limit] if field == each}
         for each in collections
     }
-    return with_fields(record, fields), " ".join(taken[limit - 1][:2]) if len(taken) > limit else ""
+    portion = with_fields(record, fields)
+    if len(taken) <= limit:
+        return portion, ""
+    last_field, last_key, _ = taken[limit - 1]
+    return portion, f"{last_field} {last_key}"

@@ -170,9 +170,9 @@ class Hook(
         """The repositories and owners, or ``*``, that one must administer to manage the whole hook.
         There is at least one."""
         deleted = [each.name for each in self.deleted] if self.ended else self.trashed
-        return *(pattern.removesuffix("/*") for pattern in self.repos), *(
-            name.partition("/")[0] for name in deleted
-        )
+        covered = [pattern.removesuffix("/*") for pattern in self.repos]
+        owners_of_deleted = [name.partition("/")[0] for name in deleted]
+        return (*covered, *owners_of_deleted)
 
     @property
     def target(self) -> str:

@@ -29,10 +29,6 @@ class Pointer:
         """Returns the file's path in a folder that has the layout of ``.git/lfs``."""
         return storage / "objects" / self.sha256[:2] / self.sha256[2:4] / self.sha256
 
-    def is_in(self, storage: Path) -> bool:
-        file = self.file_in(storage)
-        return file.is_file() and file.stat().st_size == self.size_bytes
-
 
 def pointers_in(local: LocalRepository, tips: Iterable[str]) -> list[Pointer]:
     """Returns one pointer for each large file that is reachable from ``tips``."""

@@ -58,9 +58,9 @@ class Cleanup:
                     name = await self._waiting.get()
             except TimeoutError:
                 pass_at = clock.now() + PASS_EVERY_S
-                if self._unfinished or peers.nodes.me == min(
-                    {peers.nodes.me, *peers.others - peers.silent}
-                ):
+                me = peers.nodes.me
+                reachable = {me, *(peers.others - peers.silent)}
+                if self._unfinished or me == min(reachable):
                     await self._clean_all()
             else:
                 await self._access.try_refresh()
