@@ -6,6 +6,7 @@ from typing import TypeVar
 from urllib.parse import quote, urlencode
 
 from node.answers.common import Page
+from node.answers.names import Trashed, TrashPage
 from node.answers.repositories import Listed, Repository, RepositoryPage
 from node.client.errors import CommandError, Exit
 from node.client.rest import Body, get
@@ -13,6 +14,7 @@ from node.protocol.model.names import NameRefused, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 
 LONG_PAGE = 1000
+TRASH = "/-/trash"
 SELFCHECK_REPOSITORY = "gitquorum/selfcheck"
 
 Name = TypeVar("Name")
@@ -36,6 +38,15 @@ def each_listed(url: str, owner: str = "", cursor: str = "") -> Iterator[Listed]
     for page, prefix in pages_of_owner(
         url, "/repos", "repositories cannot be listed", RepositoryPage, owner, cursor
     ):
+        yield from (
+            each
+            for each in page.get("repositories", ())
+            if each["repo_id"].lower().startswith(prefix)
+        )
+
+
+def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
+    for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
         yield from (
             each
             for each in page.get("repositories", ())

@@ -12,14 +12,14 @@ from node.answers.previews import DeletionPreview
 from node.answers.repositories import Repository
 from node.client.errors import CommandError, Exit
 from node.client.progress import announce
-from node.client.repositories import path_of, repository_name
+from node.client.repositories import path_of, repository_name, trashed
 from node.client.rest import NodeSilent, get
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run, size_text
-from node.command.repo.names import ALSO_DELETED, KINDS_OF_FILES, trashed
+from node.command.repo.names import ALSO_DELETED, KINDS_OF_FILES
 from node.command.repo.repositories import stored_on
 
 

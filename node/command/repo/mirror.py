@@ -1,29 +1,20 @@
 """``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even
-an isolated one.
+an isolated one."""
 
-    mirror_git.py         the bare repository
-    mirror_files.py       its large files
-    mirror_releases.py    its releases
-    mirror_id.py          ``--id``
-    mirror_all.py         ``--all``, with ``mirror_folder.py`` and ``mirror_stored.py``
-"""
-
+from collections.abc import Mapping
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, Any
 
 import typer
 
-from node.answers.repositories import Repository
 from node.client.errors import CommandError, Exit
-from node.client.repositories import path_of, repository_name
-from node.client.rest import LOCAL, authorization, get
-from node.client.sending.local import LocalRepository
+from node.client.repositories import repository_name
 from node.client.wording import counted
 from node.command.options import ById, NodeUrl
 from node.command.output import Output
-from node.command.repo import mirror_git
-from node.command.repo.mirror_files import Downloads, committed_files, report
-from node.command.repo.mirror_releases import RELEASES, list_releases, save_releases
+from node.exporting.large_files import Lack
+from node.exporting.releases import RELEASES
+from node.exporting.repository import export_repository
 
 ALL_FOLDER = "repositories"
 
@@ -85,9 +76,7 @@ def mirror(
     elif name is None:
         raise CommandError("name a repository as OWNER/REPO, or use --all", Exit.USAGE)
     elif by_id:
-        from node.command.repo.mirror_id import mirror_id
-
-        mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
+        _mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
     else:
         _mirror_one(url, name, folder, output, local=local, missing_files=missing_files)
 
@@ -97,42 +86,11 @@ def _mirror_one(
 ) -> None:
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
-    copy = LocalRepository(target)
-    headers = {**authorization(url), **(LOCAL if local else {})}
-    source = mirror_git.remote_of(url, repository, headers)
-    new = not target.exists() or (target.is_dir() and not any(target.iterdir()))
-    if new:
-        mirror_git.clone(source, target)
-    else:
-        if not mirror_git.is_mirror(url, copy, repository, local=local):
-            raise CommandError(
-                f"{target} exists and is not a mirror of {repository}: choose another folder"
-            )
-        found = get(url, path_of(repository), local=local)
-        if found.ok:
-            mirror_git.follow_format(copy, found.body_as(Repository))
-        mirror_git.fetch(source, copy)
-    stored = get(url, path_of(repository), local=local).require(
-        f"{target} may lack large files", Repository
-    )
-    mirror_git.follow(copy, url, stored)
-
-    downloads = Downloads(url, repository, headers, copy, output)
-    downloads.save(committed_files(copy))
-    releases = list_releases(url, repository, local=local)
-    if releases is None:
-        output.warning("this node does not serve releases, so the mirror leaves them out")
-        releases = []
-    kept = save_releases(releases, target, downloads)
-    if stored.get("large_files", 0) > downloads.uploaded_count:
-        output.progress(
-            f"{name} also stores large files that its commits do not point to; "
-            "only repo mirror --all saves those"
-        )
+    new, releases, kept, lacking = export_repository(url, repository, target, output, local=local)
 
     lines = [f"{'mirrored' if new else 'updated'} {name}: {target}"]
     if releases:
-        lines.append(f"it has {counted(len(releases), 'release')} in {target / RELEASES}")
+        lines.append(f"it has {counted(releases, 'release')} in {target / RELEASES}")
     if kept:
         lines.append("it keeps these, which the cluster no longer shows:")
         lines += (f"  {path}" for path in kept)
@@ -140,7 +98,48 @@ def _mirror_one(
         "repo_id": str(repository),
         "folder": str(target),
         "new": new,
-        "releases": len(releases),
+        "releases": releases,
         "kept": list(map(str, kept)),
     }
-    report(result, "\n".join(lines), downloads.lacking, output, accepted=missing_files)
+    _report(result, "\n".join(lines), lacking, output, accepted=missing_files)
+
+
+def _mirror_id(
+    url: str, name: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool
+) -> None:
+    from node.exporting.by_id import export_by_id
+
+    repository = repository_name(name)
+    target = folder or Path(f"{repository.name}.git")
+    lacking, command = export_by_id(url, repository, target, output, local=local)
+    result = {"id": repository.key, "folder": str(target), "new": True}
+    _report(result, f"mirrored --id {name}: {target}", lacking, output, accepted=missing_files)
+    if command:
+        raise CommandError(
+            f"{target} is incomplete, because '{command}' has not finished writing {name}"
+        )
+
+
+def _report(
+    result: Mapping[str, Any],
+    summary: str,
+    lacking: Mapping[str, Lack],
+    output: Output,
+    *,
+    accepted: bool,
+) -> None:
+    """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and
+    ``accepted`` is false."""
+    lines = [summary]
+    if lacking:
+        lines.append("it lacks these large files:")
+        lines += (f"  {file}: {lack.reason}" for file, lack in lacking.items())
+    output.result({**result, "missing_files": list(lacking)}, "\n".join(lines))
+    if accepted:
+        return
+    failed = sum(lack.uploaded for lack in lacking.values())
+    if failed:
+        raise CommandError(
+            f"{result['folder']} is complete except for {counted(failed, 'large file')} that no "
+            "node could send; to accept that, add --missing-files"
+        )

@@ -1,118 +1,19 @@
-"""``gitquorum repo mirror --all``: saves every repository that the caller may read, and reports
-what it leaves out. A wiki is a repository like any other.
+"""``gitquorum repo mirror --all``: prints what an export has saved and left out."""
 
-The command keeps no record of its progress. Each run compares the folder with the cluster, so a run
-after an interruption fetches only what is missing. One repository's failure does not stop the
-others, unless the disk is full or the node is gone.
-"""
-
-import errno
-from collections.abc import Iterator, Sequence
-from contextlib import closing
-from dataclasses import dataclass, field
-from functools import partial
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Any, TypedDict
+from typing import Any
 
-from node.access.records import ACCESS_REPOSITORY
-from node.answers.access import WhoAmI
-from node.answers.names import Trashed
-from node.answers.repositories import Repository
-from node.backup import Source
 from node.client.errors import CommandError
-from node.client.repositories import SELFCHECK_REPOSITORY, each_listed, path_of, repository_name
-from node.client.rest import (
-    LINEARIZABLE,
-    WHERE_TOKENS_ARE,
-    NodeSilent,
-    authorization,
-    first_alive,
-    get,
-    linearizable_reads,
-)
-from node.client.sending.local import LocalRepository
 from node.client.wording import counted
 from node.command.output import Output
-from node.command.repo import mirror_git
-from node.command.repo.mirror_files import Downloads, Lack, committed_files
-from node.command.repo.mirror_folder import MirrorFolder, opened
-from node.command.repo.mirror_releases import list_releases, save_releases
-from node.command.repo.mirror_stored import stored_files, unreferenced_files
-from node.command.repo.names import trashed
 from node.common.text.printable import printable
-from node.protocol.model.names import RepositoryName
-
-INTERNAL = (ACCESS_REPOSITORY.key, SELFCHECK_REPOSITORY)
-"""The cluster's own repositories. The first holds the accounts and the hashes of their tokens."""
-NEVER_SAVED = (
-    "accounts, groups, tokens and keys",
-    "rights, protection rules, visibility, topics and quotas",
-    "webhooks and push mirrors",
-    "commit statuses and file locks",
-    "the history of pushes, and commits that no ref reaches",
-)
+from node.exporting.all_repositories import Outcome, Saved, export_all
 
 
-@dataclass(frozen=True, slots=True)
-class Saved:
-    """The mirror of one repository after this run."""
-
-    repo_id: str
-    folder: Path
-    new: bool
-    large_files: int
-    releases: int
-    lacking: dict[str, Lack]
-    unlisted_files: int
-    """The number of stored large files that the caller could not list."""
-    kept: list[Path]
-
-    @property
-    def unsaved_files(self) -> int:
-        return self.unlisted_files + sum(lack.uploaded for lack in self.lacking.values())
-
-
-@dataclass(slots=True)
-class Outcome:
-    folder: Path
-    left_out: list[str]
-    trash: list[Trashed]
-    saved: list[Saved] = field(default_factory=list)
-    failed: dict[str, str] = field(default_factory=dict)
-    """The reason for each repository that was not saved completely."""
-    kept: list[Path] = field(default_factory=list)
-    """The mirrors, releases and assets of earlier runs that the cluster no longer shows."""
-
-
-class _Permissions(TypedDict):
-    admin: bool
-
-
-class _Described(TypedDict):
-    """A repository in GitHub's API."""
-
-    id: int
-    created_at: str
-    permissions: _Permissions
-
-
-@linearizable_reads()
 def mirror_all(url: str, path: Path, output: Output, *, missing_files: bool) -> None:
     """Raises ``CommandError``, after printing the result, if something was not saved."""
-    who = get(url, "/whoami").require("your credential cannot be checked", WhoAmI)
-    is_admin = who["cluster_admin"]
-    is_anonymous = not (is_admin or who["account"])
-    names = _names(url, is_admin=is_admin)
-    if is_anonymous and not names:
-        raise CommandError(f"you are not signed in, and no repository is public {WHERE_TOKENS_ARE}")
-    trash = [] if is_anonymous else list(trashed(url))
-    with opened(path, output) as folder:
-        outcome = Outcome(path, _left_out(who), trash)
-        _save_each(url, names, folder, outcome, output, is_admin=is_admin)
-        shown = {each.folder for each in outcome.saved}
-        shown |= {folder.path_of(repository_name(name)) for name in outcome.failed}
-        outcome.kept += (each for each in folder.mirrors if each not in shown)
-
+    outcome = export_all(url, path, output)
     output.result(_as_json(outcome), "\n".join(map(printable, _lines(outcome))))
     if outcome.failed:
         repositories = counted(len(outcome.failed), "repository", "repositories")
@@ -125,123 +26,6 @@ def mirror_all(url: str, path: Path, output: Output, *, missing_files: bool) -> 
             f"{path} is complete except for {counted(unsaved, 'large file')}; "
             "to accept that, add --missing-files"
         )
-
-
-def _names(url: str, *, is_admin: bool) -> list[str]:
-    """``/repos`` is a local read, which may lack the newest repositories.
-    A cluster admin can also ask a majority, whose list may include deleted ones."""
-    names = {each["repo_id"].lower() for each in each_listed(url)}
-    if is_admin:
-        with closing(Source(url)) as source:
-            others = set[str](source.names().values()) - names
-        names |= {each for each in others if get(url, f"/repos/{each}").status != 404}
-    return sorted(names.difference(INTERNAL))
-
-
-def _left_out(who: WhoAmI) -> list[str]:
-    lines: list[str] = []
-    if not who["cluster_admin"]:
-        lines += (
-            f"repositories that {who['name']} may not read; a cluster admin can save them all",
-            f"draft releases of repositories to which {who['name']} may not push",
-            f"repositories in the trash that {who['name']} may not undelete",
-        )
-    return [*lines, *NEVER_SAVED]
-
-
-def _save_each(
-    url: str,
-    names: Sequence[str],
-    folder: MirrorFolder,
-    outcome: Outcome,
-    output: Output,
-    *,
-    is_admin: bool,
-) -> None:
-    for number, name in enumerate(names, 1):
-        output.progress(f"saving {name} ({number:,} of {len(names):,})")
-        try:
-            saved = _save(url, name, folder, output, is_admin=is_admin)
-        except (CommandError, NodeSilent, OSError) as error:
-            output.warning(printable(f"{name}: {error}"))
-            outcome.failed[name] = str(error)
-            obstacle = _obstacle(url, error)
-            if obstacle:
-                outcome.failed |= dict.fromkeys(names[number:], f"not tried, because {obstacle}")
-                return
-        else:
-            outcome.saved.append(saved)
-            outcome.kept += saved.kept
-
-
-def _obstacle(url: str, error: Exception) -> str:
-    """Returns why the remaining repositories would fail too, or an empty string."""
-    if isinstance(error, OSError) and error.errno in (errno.ENOSPC, errno.EDQUOT):
-        return "the disk is full"
-    if isinstance(error, NodeSilent):
-        try:
-            first_alive([url])
-        except CommandError:
-            return "the node does not answer"
-    return ""
-
-
-def _save(url: str, name: str, folder: MirrorFolder, output: Output, *, is_admin: bool) -> Saved:
-    stored = get(url, path_of(repository_name(name))).require("it cannot be read", Repository)
-    if command := stored.get("unfinished"):
-        raise CommandError(f"it is incomplete, because '{command}' has not finished writing it")
-    repository = repository_name(stored["repo_id"])
-    described = _describe(url, repository)
-    identity = _identity(described)
-
-    # The header also keeps the requests away from outposts, which may lag.
-    headers = {**authorization(url), **LINEARIZABLE}
-    source = mirror_git.remote_of(url, repository, headers, quiet=True)
-    new = folder.place(repository, identity, partial(mirror_git.clone, source))
-    target = folder.path_of(repository)
-    copy = LocalRepository(target)
-    mirror_git.follow_format(copy, stored)
-    if not new:
-        mirror_git.fetch(source, copy)
-    mirror_git.follow(copy, url, stored)
-
-    downloads = Downloads(url, repository, headers, copy, output)
-    downloads.save(committed_files(copy))
-    releases = list_releases(url, repository)
-    if releases is None:
-        raise CommandError("this node does not serve releases; upgrade the cluster")
-    kept = save_releases(releases, target, downloads)
-
-    stored_count = stored.get("large_files", 0)
-    if is_admin and stored_count:
-        downloads.save(downloads.unasked(stored_files(url, repository)))
-    elif described["permissions"]["admin"] and stored_count > downloads.uploaded_count:
-        downloads.save(downloads.unasked(unreferenced_files(url, repository)))
-    unlisted = 0 if is_admin else max(stored_count - downloads.uploaded_count, 0)
-
-    # A node answers for the files of a deleted repository as if they had never been uploaded.
-    if _identity(_describe(url, repository)) != identity:
-        raise CommandError("another repository has taken its name while it was being saved")
-    return Saved(
-        repo_id=str(repository),
-        folder=target,
-        new=new,
-        large_files=downloads.saved_count,
-        releases=len(releases),
-        lacking=downloads.lacking,
-        unlisted_files=unlisted,
-        kept=kept,
-    )
-
-
-def _describe(url: str, repository: RepositoryName) -> _Described:
-    return get(url, f"/api/v3{path_of(repository)}").require("it cannot be read", _Described)
-
-
-def _identity(described: _Described) -> str:
-    """The ID survives a rename. It is not enough, because an erased repository's ID is reused.
-    A node that lacks the start of the history reports another time, and so causes a new clone."""
-    return f"{described['id']} {described['created_at']}"
 
 
 def _as_json(outcome: Outcome) -> dict[str, Any]:

@@ -11,11 +11,12 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import announce
 from node.client.records import record
 from node.client.repositories import (
+    TRASH,
     clone_url,
-    pages_of_owner,
     path_of,
     present_name,
     repository_name,
+    trashed,
 )
 from node.client.rest import get_pages
 from node.client.wording import counted
@@ -34,7 +35,6 @@ from node.command.output import Output, table
 from node.command.previews import DryRun, review, show_dry_run
 from node.common.text.printable import printable
 
-TRASH = "/-/trash"
 LIST_COMMAND = "gitquorum repo trash"
 PAGE = 1000
 SHOWN_MAX = 10
@@ -270,15 +270,6 @@ def _find(url: str, name: str, *, by_id: bool) -> Trashed:
             Exit.USAGE,
         )
     return found[0]
-
-
-def trashed(url: str, owner: str = "") -> Iterator[Trashed]:
-    for page, prefix in pages_of_owner(url, TRASH, "the trash cannot be listed", TrashPage, owner):
-        yield from (
-            each
-            for each in page.get("repositories", ())
-            if each["repo_id"].lower().startswith(prefix)
-        )
 
 
 def _trash_pages(url: str) -> Iterator[TrashPage]:

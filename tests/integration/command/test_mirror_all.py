@@ -13,7 +13,8 @@ import pytest
 from node.client.errors import CommandError
 from node.client.progress import Silent
 from node.client.sending.local import LocalRepository
-from node.command.repo import mirror_all, mirror_files, mirror_folder, mirror_releases
+from node.exporting import all_repositories, large_files
+from node.exporting.folder import MARKER, opened
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A
@@ -82,13 +83,13 @@ def assets_in(folder):
 def downloaded(monkeypatch):
     """The SHA-256 of each large file that a command has received."""
     hashes = []
-    save = mirror_files._save
+    save = large_files._save
 
     def record(blocks, file):
         hashes.append(file.name)
         return save(blocks, file)
 
-    monkeypatch.setattr(mirror_files, "_save", record)
+    monkeypatch.setattr(large_files, "_save", record)
     return hashes
 
 
@@ -138,7 +139,7 @@ async def test_a_mirror_has_every_release_under_a_safe_name_of_its_own(
     def refuse_link(*_):
         raise OSError(errno.EPERM, "this file system has no hard links")
 
-    monkeypatch.setattr(mirror_releases, "PAGE", 2)
+    monkeypatch.setattr("node.exporting.releases.PAGE", 2)
     target = tmp_path / "web.git"
     root = target / "releases"
     tags = ["v1", "V1", "a/b", "a.b", "$(;)", "/".join(["é" * 100] * 3)]
@@ -218,7 +219,7 @@ async def test_failures_are_named_and_a_rerun_completes_the_folder(tmp_path, cap
         await user.upload("acme/a", b"orphan")
         await user.here.create("acme/b")
         with monkeypatch.context() as full:
-            full.setattr(mirror_files, "_save", fill_disk)
+            full.setattr(large_files, "_save", fill_disk)
             result = await user.save(code=1)
         assert [each["reason"] for each in result["failed"]] == [
             "[Errno 28] No space left on device",
@@ -242,7 +243,7 @@ async def test_failures_are_named_and_a_rerun_completes_the_folder(tmp_path, cap
 
         foreign.unlink()
         await asyncio.to_thread(git, *push, f":{marker}", cwd=client)
-        killed_clone = user.folder / mirror_folder.MARKER / "clone"
+        killed_clone = user.folder / MARKER / "clone"
         killed_clone.mkdir()
         (killed_clone / "HEAD").write_text("ref")
         assert names_in(await user.save()) == ["acme/a", "acme/b", "acme/c"]
@@ -253,7 +254,7 @@ async def test_a_repository_that_is_deleted_during_the_run_does_not_count_as_sav
 ):
     async with leaving(tmp_path, capsys) as user:
         loop = asyncio.get_running_loop()
-        stored_files = mirror_all.stored_files
+        stored_files = all_repositories.stored_files
 
         def list_and_delete(*arguments):
             files = stored_files(*arguments)
@@ -263,7 +264,7 @@ async def test_a_repository_that_is_deleted_during_the_run_does_not_count_as_sav
 
         await user.here.create(WEB)
         await user.upload(WEB, b"orphan")
-        monkeypatch.setattr(mirror_all, "stored_files", list_and_delete)
+        monkeypatch.setattr(all_repositories, "stored_files", list_and_delete)
         assert names_in(await user.save(code=1), "failed") == [WEB]
 
 
@@ -286,8 +287,8 @@ async def test_wrong_arguments_a_foreign_folder_and_a_missing_token_are_refused(
 
 def test_two_commands_cannot_write_one_folder(tmp_path):
     with (
-        mirror_folder.opened(tmp_path, Silent()),
+        opened(tmp_path, Silent()),
         pytest.raises(CommandError, match="another command is writing"),
-        mirror_folder.opened(tmp_path, Silent()),
+        opened(tmp_path, Silent()),
     ):
         pass

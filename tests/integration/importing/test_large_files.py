@@ -10,7 +10,7 @@ from node.client.errors import CommandError
 from node.client.rest import get
 from node.command.repo.imports import import_
 from node.command.repo.mirror import mirror
-from node.command.repo.mirror_files import Lack
+from node.exporting.large_files import Lack
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
 
@@ -109,7 +109,7 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(
 
     with monkeypatch.context() as damaged:
         damaged.setattr(
-            "node.command.repo.mirror_files._save", lambda *_: Lack("the download was damaged")
+            "node.exporting.large_files._save", lambda *_: Lack("the download was damaged")
         )
         with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
             mirror(node.address, "team/lost", target, Recorder())

@@ -11,7 +11,7 @@ from node.answers.previews import SweepPreview
 from node.backup import Source
 from node.client.repositories import path_of
 from node.client.rest import get
-from node.command.repo.mirror_files import Wanted
+from node.exporting.large_files import Wanted
 from node.protocol.model.names import RepositoryName
 
 PREVIEW_S = 600.0

@@ -1,7 +1,6 @@
-"""``gitquorum repo mirror --id``: copies a repository into a new bare repository, even if it is no
-longer live.
+"""Copies a repository into a new bare repository, even if it is no longer live.
 
-Git can fetch only live repositories, by name. So this command reads a verified snapshot, as a
+Git can fetch only live repositories, by name. So this module reads a verified snapshot, as a
 backup does. It is admin-only.
 """
 
@@ -9,33 +8,30 @@ import shutil
 import tempfile
 from contextlib import closing
 from pathlib import Path
+from typing import NamedTuple
 
 from node.backup import BackupSet, Damaged, Source, file_of, objects_of, writing
 from node.client.errors import CommandError, Exit
-from node.client.repositories import repository_name
+from node.client.progress import Reporter
 from node.client.sending.local import LocalRepository
-from node.command.output import Output
-from node.command.repo.mirror_files import NEVER_UPLOADED, Lack, report
+from node.exporting.large_files import NEVER_UPLOADED, Lack
 from node.importing import pointers_in
 from node.protocol.model.metadata_refs import RELEASES_REF
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
 
 
-def mirror_id(
-    url: str,
-    repository: str,
-    folder: Path | None,
-    output: Output,
-    *,
-    local: bool,
-    missing_files: bool,
-) -> None:
-    """Raises ``CommandError``.
-    If a large file is missing, the result is printed before the error is raised."""
-    name = repository_name(repository)
-    target = folder or Path(f"{name.name}.git")
+class SnapshotExport(NamedTuple):
+    lacking: dict[str, Lack]
+    unfinished: str | None
+    """The command that has not finished writing the repository, if there is one."""
+
+
+def export_by_id(
+    url: str, name: RepositoryName, target: Path, reporter: Reporter, *, local: bool
+) -> SnapshotExport:
     if target.exists():
         raise CommandError(
             f"{target} exists, and --id cannot update a mirror: choose a new folder", Exit.USAGE
@@ -46,10 +42,10 @@ def mirror_id(
         if found is None:
             where = "this node has no copy of" if local else "there is no"
             raise CommandError(
-                f"{where} {repository}; see: gitquorum repo where --id {repository}", Exit.NOT_FOUND
+                f"{where} {name}; see: gitquorum repo where --id {name}", Exit.NOT_FOUND
             )
         register = found[0]
-        output.progress(f"saving version {register.position.version} of {repository}")
+        reporter.progress(f"saving version {register.position.version} of {name}")
         _save_objects(source, register, files, target)
         _save_large_files(source, register, files, target)
     copy = LocalRepository(target)
@@ -59,17 +55,10 @@ def mirror_id(
         if not each.file_in(target / "lfs").exists()
     }
     if RELEASES_REF in register.refs:
-        output.warning(
+        reporter.warning(
             f"--id leaves out the notes and file names of releases; their files are in {target}/lfs"
         )
-    result = {"id": name.key, "folder": str(target), "new": True}
-    summary = f"mirrored --id {repository}: {target}"
-    report(result, summary, lacking, output, accepted=missing_files)
-    command = unfinished_command(register)
-    if command:
-        raise CommandError(
-            f"{target} is incomplete, because '{command}' has not finished writing {repository}"
-        )
+    return SnapshotExport(lacking, unfinished_command(register))
 
 
 def _save_objects(source: Source, register: Register, files: BackupSet, target: Path) -> None:

@@ -1,4 +1,4 @@
-"""Downloads the large files of a mirror, and reports any that are unavailable.
+"""Downloads the large files of a mirror, and records any that are unavailable.
 
 The files come straight from the node. Neither git-lfs nor a committed ``.lfsconfig`` is involved.
 """
@@ -10,16 +10,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
-from node.client.errors import CommandError
-from node.client.progress import Progress
+from node.client.progress import Progress, Reporter
 from node.client.repeats import Repeats
 from node.client.rest import BLOCK_BYTES, Connection, refuse
 from node.client.sending.local import LocalRepository
 from node.client.uploads import PROGRESS_S, SILENCE_S
-from node.client.wording import counted
-from node.command.output import Output
 from node.importing import pointers_in
 from node.protocol.model.names import RepositoryName, check_digest
 
@@ -66,13 +63,13 @@ class Downloads:
         repository: RepositoryName,
         headers: Mapping[str, str],
         copy: LocalRepository,
-        output: Output,
+        reporter: Reporter,
     ) -> None:
         self._url = url
         self._repository = repository
         self._headers = headers
         self._objects = copy.path / "lfs" / "objects"
-        self._progress = Progress(output, PROGRESS_S)
+        self._progress = Progress(reporter, PROGRESS_S)
         self._outcomes: dict[str, Lack | None] = {}
         """By SHA-256. ``None`` means that the file is saved."""
         self.lacking: dict[str, Lack] = {}
@@ -147,31 +144,6 @@ def has_content(path: Path, sha256: str) -> bool:
         return False
     with path.open("rb") as file:
         return hashlib.file_digest(file, "sha256").hexdigest() == sha256
-
-
-def report(
-    result: Mapping[str, Any],
-    summary: str,
-    lacking: Mapping[str, Lack],
-    output: Output,
-    *,
-    accepted: bool,
-) -> None:
-    """Prints the result. Raises ``CommandError`` if an uploaded file could not be downloaded and
-    ``accepted`` is false."""
-    lines = [summary]
-    if lacking:
-        lines.append("it lacks these large files:")
-        lines += (f"  {file}: {lack.reason}" for file, lack in lacking.items())
-    output.result({**result, "missing_files": list(lacking)}, "\n".join(lines))
-    if accepted:
-        return
-    failed = sum(lack.uploaded for lack in lacking.values())
-    if failed:
-        raise CommandError(
-            f"{result['folder']} is complete except for {counted(failed, 'large file')} that no "
-            "node could send; to accept that, add --missing-files"
-        )
 
 
 def _save(blocks: Iterable[bytes], file: Path) -> Lack | None:

@@ -22,8 +22,8 @@ from unicodedata import normalize
 from node.client.repositories import next_page, path_of
 from node.client.rest import get
 from node.client.uploads import SILENCE_S
-from node.command.repo.mirror_files import Downloads, Wanted, has_content
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
+from node.exporting.large_files import Downloads, Wanted, has_content
 from node.protocol.model.names import RepositoryName
 from node.storage.files import fsync, rewrite_all
 

@@ -1,0 +1,61 @@
+"""Creates or updates the mirror of one live repository, with its large files and releases."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from node.answers.repositories import Repository
+from node.client.errors import CommandError
+from node.client.progress import Reporter
+from node.client.repositories import path_of
+from node.client.rest import LOCAL, authorization, get
+from node.client.sending.local import LocalRepository
+from node.exporting import bare
+from node.exporting.large_files import Downloads, Lack, committed_files
+from node.exporting.releases import list_releases, save_releases
+from node.protocol.model.names import RepositoryName
+
+
+class Export(NamedTuple):
+    new: bool
+    releases: int
+    kept: list[Path]
+    """The releases and assets of earlier runs that the cluster no longer shows."""
+    lacking: dict[str, Lack]
+
+
+def export_repository(
+    url: str, repository: RepositoryName, target: Path, reporter: Reporter, *, local: bool
+) -> Export:
+    copy = LocalRepository(target)
+    headers = {**authorization(url), **(LOCAL if local else {})}
+    source = bare.remote_of(url, repository, headers)
+    new = not target.exists() or (target.is_dir() and not any(target.iterdir()))
+    if new:
+        bare.clone(source, target)
+    else:
+        if not bare.is_mirror(url, copy, repository, local=local):
+            raise CommandError(
+                f"{target} exists and is not a mirror of {repository}: choose another folder"
+            )
+        found = get(url, path_of(repository), local=local)
+        if found.ok:
+            bare.follow_format(copy, found.body_as(Repository))
+        bare.fetch(source, copy)
+    stored = get(url, path_of(repository), local=local).require(
+        f"{target} may lack large files", Repository
+    )
+    bare.follow(copy, url, stored)
+
+    downloads = Downloads(url, repository, headers, copy, reporter)
+    downloads.save(committed_files(copy))
+    releases = list_releases(url, repository, local=local)
+    if releases is None:
+        reporter.warning("this node does not serve releases, so the mirror leaves them out")
+        releases = []
+    kept = save_releases(releases, target, downloads)
+    if stored.get("large_files", 0) > downloads.uploaded_count:
+        reporter.progress(
+            f"{repository} also stores large files that its commits do not point to; "
+            "only repo mirror --all saves those"
+        )
+    return Export(new, len(releases), kept, downloads.lacking)
