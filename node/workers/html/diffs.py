@@ -7,7 +7,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Literal, NamedTuple
 
-from markupsafe import Markup
+from markupsafe import Markup, escape
 
 from node.protocol.model.object_format import ObjectFormat, is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
@@ -30,6 +30,7 @@ FILES_MAX = 1000
 WIDE_FILES_MAX = 20
 """At most this many binary files in a diff are checked for UTF-16 text."""
 
+_TAGS = {"+": "ins", "-": "del", " ": "span"}
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
 
 
@@ -68,6 +69,11 @@ class File(ChangedFile):
         signs = "".join(row.sign for row in self.rows)
         texts = [row.text for row in self.rows]
         return zip(self.rows, marked(signs, texts, self.syntax), strict=True)
+
+    @property
+    def html(self) -> Markup:
+        """The content of the ``pre`` element that shows the rows."""
+        return Markup("".join(_row_html(row, text) for row, text in self.lines))
 
     @property
     def sides(self) -> tuple[Side | None, Side | None]:
@@ -153,6 +159,14 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
 
     hurried = _highlight(git, shown)
     return Diff(files, shown, complete, hurried)
+
+
+def _row_html(row: Row, text: Markup) -> str:
+    """The stylesheet prints the line's number, so that it is not copied with the code."""
+    if row.sign == "@":
+        return f'<span class="hunk">{escape(text)}\n</span>'
+    tag = _TAGS[row.sign]
+    return f'<{tag} data-o="{row.old or ""}" data-n="{row.new or ""}">{escape(text)}\n</{tag}>'
 
 
 def _highlight(git: Git, files: Sequence[File]) -> bool:

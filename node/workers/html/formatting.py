@@ -19,6 +19,7 @@ from markupsafe import Markup, escape
 from node.common.text.wording import duration
 from node.workers.charsets import INVISIBLE, visible
 from node.workers.html.job import PageJob
+from node.workers.html.line_breaks import LineBreaks
 from node.workers.links import Links, fits
 from node.workers.revisions import short_name
 
@@ -37,6 +38,7 @@ def environment(*folders: Path) -> Environment:
     folder."""
     made = Environment(
         loader=FileSystemLoader((*folders, TEMPLATES)),
+        extensions=[LineBreaks],
         autoescape=True,
         finalize=_printed,
         undefined=StrictUndefined,

@@ -82,7 +82,7 @@ def words(answer: Answer) -> str:
         .partition(">")[2]
         .partition("</main>")[0]
     )
-    main = re.sub(r"<template.*?</template>", "", main)
+    main = re.sub(r"<template.*?</template>", "", main, flags=re.DOTALL)
     return " ".join(unescape(re.sub(r"<[^>]*>", "", re.sub(r"</t[dh]>", " ", main))).split())
 
 
