@@ -6,7 +6,7 @@ pushes that they may read. Only cluster admins see the nodes' free-text messages
 name a repository or an address.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import Any
 
@@ -14,17 +14,22 @@ from api.rest.operations.nodes import shown_nodes
 from api.web.findings import findings
 from api.web.page_request import Page, PageRequest
 from node.access.rules import CLUSTER, Right
+from node.checks.check import Check
 from node.checks.copies import copies_in_words
 from node.common.platform.installation import installation_of
 from node.outposts.service import OutpostState
 from node.peers.heartbeats import PeerState
 from node.ports.errors import NodeError
+from node.protocol.model.ids import NodeId
+from node.service.admin.hook_states import HookState
+from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.overview import Activity
 from node.service.cluster.status import NodeState
 from node.workers.html.formatting import counted, number
 
 SHOWN = 20
 OUTPOSTS_SHOWN = 50
+HOOKS_SHOWN = 50
 STRANGERS_PAUSE_S = 10
 
 
@@ -38,6 +43,32 @@ class Line:
     reason: str = ""
     start: str = ""
     """For a silent node: the command that starts it."""
+
+
+@dataclass(frozen=True, slots=True)
+class HookRow:
+    name: str
+    repositories: Sequence[str]
+    target: str
+    tone: str
+    words: str
+
+
+@dataclass(frozen=True, slots=True)
+class AdminView:
+    """The parts of the page that only cluster admins see."""
+
+    free_bytes: Mapping[NodeId, int | None]
+    findings: Sequence[Check]
+    backups: Sequence[Check]
+    placement: ClusterReport
+    copies: str
+    outposts: Sequence[OutpostState]
+    has_more_outposts: bool
+    alarms: Sequence[tuple[str, str]]
+    hooks: Sequence[HookRow]
+    has_more_hooks: bool
+    largest: Mapping[str, int] | None
 
 
 async def show(req: PageRequest) -> Page:
@@ -56,29 +87,57 @@ async def show(req: PageRequest) -> Page:
         activity=activity,
         absent=_absent(activity) | _of_outposts(req, activity) if activity else (),
         trouble=trouble,
-        outposts=_outposts(req),
-        **_for_admins(req),
+        admin=_for_admins(req) if req.may(Right.ADMIN, CLUSTER) else None,
     )
 
 
-def _for_admins(req: PageRequest) -> dict[str, object]:
-    if not req.may(Right.ADMIN, CLUSTER):
-        return {"admin": False, "report": None}
+def _for_admins(req: PageRequest) -> AdminView:
     assert req.sampler is not None
-    found = findings(req.service, req.config, req.sampler.last)
-    report = req.service.nodes.report()
-    return {
-        "admin": True,
-        "findings": [each for each in found if each.state != "ok"],
-        "backups": [each for each in found if each.check == "backup"],
-        "report": report,
-        "copies": copies_in_words(shown_nodes(report)),
-    }
+    service = req.service
+    found = findings(service, req.config, req.sampler.last)
+    report = service.nodes.report()
+    outposts = service.outposts.page("", OUTPOSTS_SHOWN + 1)
+    hooks = service.hooks.overview(HOOKS_SHOWN)
+    busiest_first = sorted(hooks, key=lambda hook: hook.waiting, reverse=True)
+    return AdminView(
+        free_bytes=service.overview.disks(),
+        findings=[each for each in found if each.state != "ok"],
+        backups=[each for each in found if each.check == "backup"],
+        placement=report,
+        copies=copies_in_words(shown_nodes(report)),
+        outposts=outposts[:OUTPOSTS_SHOWN],
+        has_more_outposts=len(outposts) > OUTPOSTS_SHOWN,
+        alarms=service.overview.alarms(),
+        hooks=[_hook_row(each) for each in busiest_first],
+        has_more_hooks=bool(hooks.next),
+        largest=service.overview.largest(),
+    )
+
+
+def _hook_row(state: HookState) -> HookRow:
+    tone = "good"
+    facts = []
+    if state.waiting:
+        tone = "warn"
+        facts.append(f"{counted(state.waiting, 'event')} pending for {number(state.waited_s)} s")
+    if state.problem:
+        tone = "bad"
+        facts.insert(0, state.problem)
+    words = "; ".join(facts) or "no pending events"
+    return HookRow(state.name, state.hook.repos, state.hook.target, tone, words)
 
 
 def _page(req: PageRequest, state: NodeState, **values: Any) -> Page:
-    taken = state.write_ready and req.service.access.known
-    return req.page("cluster.html", "Cluster", tab="cluster", state=state, taken=taken, **values)
+    knows_rights = req.service.access.known
+    return req.page(
+        "cluster.html",
+        "Cluster",
+        tab="cluster",
+        state=state,
+        taken=state.write_ready and knows_rights,
+        knows_rights=knows_rights,
+        **values,
+    )
 
 
 async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
@@ -116,12 +175,6 @@ def _of_outposts(req: PageRequest, activity: Activity) -> set[str]:
     return {
         push.repository for push in activity.pushes if home_id(push.repository) != push.repository
     }
-
-
-def _outposts(req: PageRequest) -> Sequence[OutpostState]:
-    return (
-        req.service.outposts.page("", OUTPOSTS_SHOWN + 1) if req.may(Right.ADMIN, CLUSTER) else ()
-    )
 
 
 def _own(state: NodeState) -> Line:

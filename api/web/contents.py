@@ -37,7 +37,9 @@ If the list is not ready, a later visit shows it."""
 async def front(req: PageRequest) -> Page | Response:
     rev = _default(req)
     if not rev.oid:
-        return req.page("empty.html", "", tab="files", branch=default_branch(req.register))
+        record = req.service.access.state.repository(req.register.repository)
+        branch = default_branch(req.register)
+        return req.page("empty.html", "", tab="files", record=record, branch=branch)
     return await _with_bar(req, "files", rev, "", front=True)
 
 
@@ -242,6 +244,8 @@ async def _with_bar(
             result=result,
             known=bool(rev.oid),
             front=front,
+            record=req.service.access.state.repository(req.register.repository),
+            outposts=req.service.outposts.of(req.register.repository) if front else (),
             missing=missing_count,
             branches=branches(req.register),
         )

@@ -14,6 +14,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import lru_cache
 from hashlib import blake2b
+from typing import NamedTuple
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -77,10 +78,27 @@ async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
     if req.found:
         [labels] = await labels_of(req, [req.name])
     frame = req.render(
-        "frame.html", page=page, labels=labels, address=static.address, Right=Right, expiry=expiry
+        "frame.html",
+        page=page,
+        labels=labels,
+        address=static.address,
+        expiring=_expiring_token(req),
+        alone_s=req.service.contents.alone_s if req.old else 0,
+        has_settings=req.found is not None and req.may(Right.ADMIN, req.found.repository),
     )
     before, _, after = frame.rpartition(b"<!-- middle -->")
     return before, after
+
+
+class ExpiringToken(NamedTuple):
+    renews_itself: bool
+    advice: str
+
+
+def _expiring_token(req: PageRequest) -> ExpiringToken | None:
+    if not expiry.expires_soon(req.who, req.now):
+        return None
+    return ExpiringToken(expiry.renews_itself(req.who), expiry.advice(req.who))
 
 
 def accepts_gzip(request: Request) -> bool:

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from datetime import datetime
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -167,10 +168,20 @@ class PageRequest:
         return self.service.access.unseal(sessions.CONFIRMATION, cookie) == self.login_words
 
     @property
+    def now(self) -> datetime:
+        """The time by which tokens and keys expire."""
+        return self.service.access.now
+
+    @property
+    def is_open(self) -> bool:
+        """Whether the cluster has no accounts, so that everyone has full access."""
+        return self.service.access.open
+
+    @property
     def is_admin(self) -> bool:
         """Whether the viewer is a cluster admin or an operator.
         Always false in a cluster without accounts."""
-        return not self.service.access.open and self.may(Right.ADMIN, CLUSTER)
+        return not self.is_open and self.may(Right.ADMIN, CLUSTER)
 
     @property
     def from_browser(self) -> bool:

@@ -1,14 +1,42 @@
-"""The forms that grant and withdraw roles, on a group's page and in a repository's settings."""
+"""The list of roles, and the forms that grant and withdraw them, on a group's page and in a
+repository's settings."""
+
+from collections.abc import Mapping
+from typing import NamedTuple
 
 from starlette.responses import Response
 
-from api.web import forms, removals
+from api.web import forms, paging, removals
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.records import ROLES
+from node.access.records import ROLES, Group, Record, Removed, User
 from node.access.rules import Right
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import check_owner
+
+
+class RoleRow(NamedTuple):
+    role: str
+    remark: str
+    """What the holder is, unless it is an enabled account."""
+
+
+def listed(req: PageRequest, name: str, roles: Mapping[str, str]) -> paging.Listed[RoleRow]:
+    """Returns one page of a group's members or a repository's grants."""
+    page = paging.entries(req, name, roles)
+    records = req.service.access.state.records
+    rows = [(holder, RoleRow(role, _remark(records.get(holder)))) for holder, role in page.rows]
+    return paging.Listed(page.parameter, page.start, rows, page.following)
+
+
+def _remark(holder: Record | None) -> str:
+    if isinstance(holder, User):
+        return "disabled" if holder.disabled else ""
+    if isinstance(holder, Group):
+        return "group"
+    if isinstance(holder, Removed) and holder.renamed_to:
+        return f"now {holder.renamed_to}"
+    return "removed"
 
 
 async def _change(req: PageRequest, fields: Fields) -> Response | None:

@@ -66,7 +66,8 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         roles=permissions,
         hooks=hooks[:ROWS_MAX],
         mirrors=await mirrors.with_unmatched(req, push_mirrors[:ROWS_MAX]),
-        grants=paging.entries(req, "grants", state.repository(key).grants),
+        outposts=req.service.outposts.of(req.register.repository),
+        grants=roles.listed(req, "grants", state.repository(key).grants),
         tokens=tokens,
         uses=await req.service.last_uses.of(
             {**dict(tokens.rows), **state.repository(key).keys}, req.client

@@ -141,6 +141,7 @@ def _form(
         "Sign in",
         status=status,
         tab="sign-in",
+        issuers=list(req.service.sign_ins.issuers),
         back=back,
         problem=problem,
         failure=failure,

@@ -25,6 +25,7 @@ from node.protocol.model.names import check_owner, check_token_name
 EXAMINED_MAX = 10_000
 """One page of the list examines at most this many names.
 Only a list that is no longer shows its length."""
+GROUPS_SHOWN = 20
 
 _KINDS: dict[str, type[User | Group]] = {"account": User, "group": Group}
 
@@ -74,10 +75,8 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     found = [name for name in examined[:EXAMINED_MAX] if wanted in name or name == present]
     with_records = ((name, state.record(name)) for name in found)
     rows = ((name, record) for name, record in with_records if isinstance(record, _KINDS[noun]))
-    values: dict[str, Any] = {
-        "names": paging.listed(req, "names", rows, rest),
-        "count": None if start or rest else len(found),
-    }
+    listed = paging.listed(req, "names", rows, rest)
+    accounts = [name for name, record in listed.rows if isinstance(record, User)]
     title = f"{noun.title()}s"
     return req.page(
         "admin_owners.html",
@@ -86,7 +85,9 @@ async def index(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         tab="admin",
         typed=typed,
         wanted=wanted,
-        **values,
+        names=listed,
+        count=None if start or rest else len(found),
+        groups={name: state.groups_of(name)[:GROUPS_SHOWN] for name in accounts},
     )
 
 
@@ -135,7 +136,7 @@ async def _page(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             for issuer in req.service.owners.issuers_of(each)
         }
         values = {"group": record, "filled_by": sorted(issuers)}
-        values["members"] = paging.entries(req, "members", record.members)
+        values["members"] = roles.listed(req, "members", record.members)
     return req.page(
         f"admin_{req.parts['kind']}.html",
         name,
