@@ -96,7 +96,7 @@ class Got:
 
     @property
     def words(self) -> str:
-        html = re.sub(r"<template.*?</template>", "", self.body.decode())
+        html = re.sub(r"<template.*?</template>", "", self.body.decode(), flags=re.DOTALL)
         return " ".join(unescape(re.sub(r"<[^>]*>", " ", html)).split())
 
     @property

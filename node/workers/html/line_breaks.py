@@ -1,9 +1,9 @@
 """Keeps the layout of a template's source out of the page.
 
-Indentation is dropped, and so is a line break directly after a start tag or before an end tag. Any
-other line break separates words, as it does in HTML. An element can therefore span several lines
-without gaining a space: a link's underline ends with its text, and an empty cell matches
-``:empty``.
+Indentation is dropped, and so is a line break directly after a start tag, or before an end tag or a
+table's cell. Any other line break separates words, as it does in HTML. An element can therefore
+span several lines without gaining a space: a link's underline ends with its text, and an empty cell
+matches ``:empty``.
 
 This happens once, when a template is compiled. The values that it prints are not changed, so the
 lines of a ``pre`` element must come from a value.
@@ -40,6 +40,8 @@ class LineBreaks(Extension):
 
 def _separator(before: str, after: str) -> str:
     """Returns what a line break becomes."""
-    if after.startswith("</") or _ENDS_WITH_START_TAG.match(before, before.rfind("<")):
+    if after.startswith(("</", "<td")):
+        return ""
+    if _ENDS_WITH_START_TAG.match(before, before.rfind("<")):
         return ""
     return "\n" if before.endswith(">") else " "
