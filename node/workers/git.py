@@ -332,6 +332,9 @@ class Git:
             how = ["-F"]
         if ignore_case:
             how.append("-i")
+        # In the C locale, which is faster, git knows the case of ASCII letters only.
+        needs_unicode = ignore_case and not query.isascii()
+        git = self.with_variables(LC_ALL="C.UTF-8") if needs_unicode else self
 
         words = ["grep", "--threads=1", "-I", "-n", "-z", *how, "-e", query, top, "--"]
         if path:
@@ -339,7 +342,7 @@ class Git:
         if not regex:
             for_s = self.budget.for_walk(for_s)
         with nullcontext() if regex else self.budget.walking():
-            output, complete = self.limited_output(
+            output, complete = git.limited_output(
                 *words, for_s=for_s, bytes_max=GREP_BYTES_MAX, may_find_nothing=True
             )
         return _MATCH.findall(output), complete

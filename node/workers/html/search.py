@@ -69,13 +69,15 @@ def show(git: Git, job: PageJob) -> PageResult:
 def _names(paths: list[str], query: str) -> list[str]:
     """Returns the paths that contain every query word.
     File names with the last word come first; ties sort by path length."""
-    words = query.lower().split()
+    words = query.casefold().split()
     if not words:
         return paths
     for word in words:
-        paths = [path for path in paths if word in path.lower()]
+        paths = [path for path in paths if word in path.casefold()]
     last = words[-1]
-    return sorted(paths, key=lambda path: (last not in path.lower().rpartition("/")[2], len(path)))
+    return sorted(
+        paths, key=lambda path: (last not in path.casefold().rpartition("/")[2], len(path))
+    )
 
 
 def _lines(matches: list[Match], query: str) -> tuple[list[Hits], bool]:

@@ -65,3 +65,22 @@ async def test_search_finds_lines_at_any_revision(tmp_path, capsys):
         assert (
             await shell.run("repo search root/web -i NEEDLE")
         ).out == "src/b:c.py:1:needle\\x1b[0m\n"
+
+
+async def test_search_ignores_case_beyond_ascii(tmp_path, capsys):
+    lines = ["Übersicht", "Привет", "ΟΔΟΣ", r"État\Entity"]
+    files = {"words": b"caf\xe9 " + "\n".join(lines).encode(), "ΟΔΟΣΗΜΑ": "", "old": b"\xdcber"}
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await here.create("root/web", files, public=True)
+
+        async def numbers(**query):
+            answer = await shell.rest("GET", f"/repos/root/web/search?{urlencode(query)}")
+            return [each["line"] for each in answer.body["matches"]]
+
+        for number, line in enumerate(lines, 1):
+            assert await numbers(q=line.swapcase(), ignore_case=True) == [number]
+        assert await numbers(q="übersicht") == []
+        assert await numbers(q="^[éè]tat|üb.r", regex=True, ignore_case=True) == [1, 4]
+
+        page = await here.stranger().reads(f"/root/web/find/main:?{urlencode({'q': 'οδος'})}")
+        assert "ΟΔΟΣΗΜΑ Lines words 3" in page
