@@ -182,7 +182,11 @@ def _search_text(req: PageRequest) -> str:
 
 
 def _diff_options(req: PageRequest) -> dict[str, Any]:
-    return {"ignore_spaces": req.query("w") == "1", "file": req.number("file", 0, PAGES_MAX)}
+    return {
+        "ignore_spaces": req.query("w") == "1",
+        "file": req.number("file", 0, PAGES_MAX),
+        "page": req.number("page", 1, PAGES_MAX),
+    }
 
 
 async def _streamed(

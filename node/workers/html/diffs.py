@@ -27,6 +27,7 @@ BYTES_MAX = 1024**2
 """Like ``LINES_MAX``, but for the size of the diff."""
 FILE_LINES_MAX = 12_000
 FILES_MAX = 1000
+"""The list of a diff's files has this many on each page."""
 WIDE_FILES_MAX = 20
 """At most this many binary files in a diff are checked for UTF-16 text."""
 
@@ -106,6 +107,15 @@ class Diff:
     """Whether some files are not highlighted, because the time ran out."""
 
     @property
+    def page(self) -> int:
+        """The page of the list of files on which the shown ones are."""
+        return (self.shown[0].number - 1) // FILES_MAX + 1 if self.shown else 1
+
+    @property
+    def has_next_page(self) -> bool:
+        return len(self.files) > self.page * FILES_MAX
+
+    @property
     def added(self) -> int:
         return sum(file.added for file in self.files)
 
@@ -119,9 +129,7 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     spaces = ("-w",) if job.ignore_spaces else ()
     words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *spaces, old, new)
     files = File.parse(git.output(*words, "-z", "--raw", "--numstat"))
-    if job.file > len(files):
-        raise Absent("The requested file is not in this diff.")
-    shown = files[job.file - 1 : job.file] if job.file else files[:FILES_MAX]
+    shown = _requested(job, files)
 
     lines = sum(file.added + file.removed for file in shown)
     lines_max = FILE_LINES_MAX if job.file else LINES_MAX
@@ -159,6 +167,17 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
 
     hurried = _highlight(git, shown)
     return Diff(files, shown, complete, hurried)
+
+
+def _requested(job: PageJob, files: list[File]) -> list[File]:
+    if job.file > len(files):
+        raise Absent("The requested file is not in this diff.")
+    if job.file:
+        return [files[job.file - 1]]
+    skipped = (job.page - 1) * FILES_MAX
+    if skipped and skipped >= len(files):
+        raise Absent("This diff has no more files.")
+    return files[skipped : skipped + FILES_MAX]
 
 
 def _row_html(row: Row, text: Markup) -> str:

@@ -142,3 +142,17 @@ async def test_control_and_bidi_characters_never_appear_in_pages_or_file_names(h
         assert not re.search("[\u202e\x9b]", await html(here, path)), path
     saved = await here.stranger().get(f"/{WEB}/raw/b%E2%80%AE:a%E2%80%AEgnp.exe")
     assert saved.headers["content-disposition"].endswith("''a_gnp.exe")
+
+
+async def test_every_file_of_a_large_diff_can_be_reached(here):
+    first = await here.create(WEB, {"a": "1"})
+    await here.commit(WEB, {f"deps/{n}": "1" for n in range(1000)} | {"login": "the last line"})
+    for path in ("/commit/main", f"/compare/{first}...main"):
+        assert 'rel="next" href="?w=1&amp;page=2"' in await html(here, f"{path}?w=1")
+        last_page = await html(here, f"{path}?page=2")
+        assert re.findall(r'href="\?file=(\d+)"', last_page) == ["1001"]
+        assert 'rel="next"' not in last_page
+    file = await html(here, "/commit/main?file=1001")
+    assert "the last line" in file
+    assert 'href="?page=2">All files' in file
+    assert "no more files" in await here.stranger().reads(f"/{WEB}/commit/main?page=3", 404)
