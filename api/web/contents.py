@@ -93,7 +93,8 @@ async def find(req: PageRequest) -> Page | Response:
 
 
 async def blame(req: PageRequest) -> Page | Response:
-    return await _with_bar(req, "blame", *rev_and_path(req.register, req.parts["location"]))
+    rev, path = rev_and_path(req.register, req.parts["location"])
+    return await _with_bar(req, "blame", rev, path, plain_blame=req.query("plain") == "1")
 
 
 async def commit(req: PageRequest) -> Page:

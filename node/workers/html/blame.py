@@ -1,6 +1,8 @@
 """The commit that last changed each line of a file."""
 
 import re
+from contextlib import nullcontext
+from functools import partial
 from itertools import accumulate, groupby
 from typing import NamedTuple
 
@@ -9,6 +11,7 @@ from markupsafe import Markup
 from node.protocol.model.object_format import OID_PATTERN
 from node.workers.charsets import decode, is_binary, visible, wide_charset
 from node.workers.git import Absent, Commit, Git, TooMuch, seconds
+from node.workers.html import ignored_revs
 from node.workers.html.files import TEXT_BYTES_MAX, facts_of, is_too_long
 from node.workers.html.formatting import render
 from node.workers.html.highlighting import file_lines, plain_lines
@@ -38,23 +41,21 @@ def show(git: Git, job: PageJob) -> PageResult:
     if is_too_long(entry, content):
         raise TooMuch
     title = visible(f"Blame of {job.path} at {job.rev}")
+    ignored = ignored_revs.read(git, commit)
+    if ignored.oids and not (ignored.invalid_lines or job.plain_blame):
+        git.advise("blame", "--ignore-revs-file", ignored_revs.PATH, job.rev, "--", job.path)
+    rendered = partial(render, "blame.html", job, ignored=ignored, list_path=ignored_revs.PATH)
 
     def preview() -> PageResult:
         lines = plain_lines(decode(content))
-        html = render("blame.html", job, runs=[Run(None, 1, lines)], command="")
+        html = rendered(runs=[Run(None, 1, lines)], command="")
         facts = facts_of(entry, content, len(lines))
         return PageResult(title, html, commit=commit, is_file=True, facts=facts)
 
     git.budget.preview = preview
-    output, complete = git.limited_output(
-        "blame",
-        "--incremental",
-        "--no-textconv",
-        commit,
-        "--",
-        job.path,
-        for_s=git.left_s - RESERVE_S,
-    )
+    with nullcontext(()) if job.plain_blame else ignored.options() as options:
+        words = ("blame", "--incremental", "--no-textconv", *options, commit, "--", job.path)
+        output, complete = git.limited_output(*words, for_s=git.left_s - RESERVE_S)
     lines, hurried = file_lines(decode(content), entry.name, git.budget.work_left_s - RESERVE_S)
     commits = _commits_by_line(git, output)
     runs = []
@@ -63,7 +64,7 @@ def show(git: Git, job: PageJob) -> PageResult:
         count = len(list(group))
         runs.append(Run(by, at + 1, lines[at : at + count]))
         at += count
-    html = render("blame.html", job, runs=runs, command="" if complete else git.advice)
+    html = rendered(runs=runs, command="" if complete else git.advice)
     facts = facts_of(entry, content, len(lines))
     return PageResult(
         title, html, commit=commit, hurried=hurried or not complete, is_file=True, facts=facts

@@ -51,6 +51,8 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
     """The notes of a release."""
     source: bool = False
     """Show the source of a document or an SVG image."""
+    plain_blame: bool = False
+    """Do not skip the commits in ``.git-blame-ignore-revs``."""
     base: str = ""
     base_oid: str = ""
     ignore_spaces: bool = False
