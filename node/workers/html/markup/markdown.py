@@ -8,13 +8,20 @@ from mdit_py_plugins.gfm import gfm_plugin
 from rich.emoji import Emoji
 
 from node.workers.html.highlighting import fenced
+from node.workers.html.markup.site_generators import site_generators_plugin
 
-_FRONT_MATTER = re.compile(r"\A---\n(?=[\w-]+:)(.*?\n)---\n", re.DOTALL)
+_LANGUAGE = re.compile(r"[^{},:]+")
 _EMOJI = re.compile(r"(?<!\w):[a-z0-9_+-]{1,40}:(?!\w)")
 
 
 def to_html(text: str) -> str:
-    return str(_MARKDOWN.render(_FRONT_MATTER.sub(r"~~~~~~yaml\n\1~~~~~~\n", text)))
+    return str(_MARKDOWN.render(text))
+
+
+def _highlighted(code: str, label: str, attributes: str) -> str:
+    """Finds the language in a label such as ``js{4}``, ``rust,ignore`` or ``{python}``."""
+    language = _LANGUAGE.search(label)
+    return fenced(code, language[0], attributes) if language else ""
 
 
 def _replace_emoji(state: StateCore) -> None:
@@ -24,5 +31,6 @@ def _replace_emoji(state: StateCore) -> None:
                 token.content = _EMOJI.sub(lambda found: Emoji.replace(found[0]), token.content)
 
 
-_MARKDOWN = MarkdownIt("commonmark", {"highlight": fenced}).use(gfm_plugin)
+_MARKDOWN = MarkdownIt("commonmark", {"highlight": _highlighted}).use(gfm_plugin)
+_MARKDOWN.use(site_generators_plugin)
 _MARKDOWN.core.ruler.push("emoji", _replace_emoji)
