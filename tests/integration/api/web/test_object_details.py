@@ -104,7 +104,7 @@ async def test_pages_show_full_tag_messages_and_authors_without_an_email(here: W
         shown = await you.reads(f"/{WEB}/commit/{rev}")
         assert (
             "Tag v1 Old Timer, 9 September 2001 First <b>rotate</b> the "
-            "keysSignature (not verified)"
+            "keys Signature (not verified)"
         ) in shown
     assert "Around\\u202e" in shown
     assert "Only files" in await you.reads(f"/{WEB}/commit/tree")
