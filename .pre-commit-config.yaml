@@ -16,6 +16,12 @@ repos:
         types: [python]
         require_serial: true
 
+      - id: djhtml
+        name: djhtml
+        entry: .venv/bin/python -m djhtml --tabwidth 2
+        language: system
+        files: /templates/.*\.html$
+
       # A change to one module can break another, so these two check the whole program.
       - id: mypy
         name: mypy

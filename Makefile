@@ -64,15 +64,19 @@ test-planted: .venv/.installed ## every rule taken out of the core: how many sch
 test-exhaustive: .venv/.installed ## every interleaving within bounds, SECONDS=1800 for all of them, two side by side
 	$(PY) -m tests.simulation.exhaustive --seconds $(or $(SECONDS),1800) --workers 2
 
-lint: .venv/.installed ## ruff, mypy --strict, import contracts
+DJHTML = $(PY) -m djhtml --tabwidth 2 api/web/templates node/workers/html/templates
+
+lint: .venv/.installed ## ruff, djhtml, mypy --strict, import contracts
 	$(PY) -m ruff check .
 	$(PY) -m ruff format --check .
+	$(DJHTML) --check
 	$(PY) -m mypy
 	.venv/bin/lint-imports
 
-format: .venv/.installed ## ruff's formatting and safe fixes
+format: .venv/.installed ## ruff's formatting and safe fixes, and the templates' indentation
 	$(PY) -m ruff check --fix .
 	$(PY) -m ruff format .
+	$(DJHTML)
 
 test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's advice alone; SEEDS=480 FROM=0 REAL=20
 	$(PY) -m tests.longruns.accidents --seeds $(or $(SEEDS),480) --from $(FROM)
