@@ -61,7 +61,8 @@ async def edit(
 
 
 def _removals(name: str, record: Record | None, patch: Json) -> list[str]:
-    """Of a long list, this reads only the entries that the patch names."""
+    """Describes what the patch removes from the record.
+    A list can be long, so only the entries that the patch names are read."""
     named = {field: patch[field] for field in ENTRIES_MAX if field in patch}
     shown = as_json(parts.excerpt(record, named), hashes=False) if record else {}
     return [each.text for each in removed_by(name, shown, patch)]
