@@ -71,7 +71,7 @@ async def test_search_ignores_case_beyond_ascii(tmp_path, capsys):
     lines = ["Übersicht", "Привет", "ΟΔΟΣ", r"État\Entity"]
     files = {"words": b"caf\xe9 " + "\n".join(lines).encode(), "ΟΔΟΣΗΜΑ": "", "old": b"\xdcber"}
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
-        await here.create("root/web", files, public=True)
+        await here.create("root/web", files)
 
         async def numbers(**query):
             answer = await shell.rest("GET", f"/repos/root/web/search?{urlencode(query)}")
@@ -82,5 +82,6 @@ async def test_search_ignores_case_beyond_ascii(tmp_path, capsys):
         assert await numbers(q="übersicht") == []
         assert await numbers(q="^[éè]tat|üb.r", regex=True, ignore_case=True) == [1, 4]
 
-        page = await here.stranger().reads(f"/root/web/find/main:?{urlencode({'q': 'οδος'})}")
+        ada = await here.account("ada", admin=True)
+        page = await ada.reads(f"/root/web/find/main:?{urlencode({'q': 'οδος'})}")
         assert "ΟΔΟΣΗΜΑ Lines words 3" in page
