@@ -17,6 +17,7 @@ from node.access.rules import CLUSTER, Right
 from node.checks.check import Check
 from node.checks.copies import copies_in_words
 from node.common.platform.installation import installation_of
+from node.common.text.wording import counted, duration
 from node.outposts.service import OutpostState
 from node.peers.heartbeats import PeerState
 from node.ports.errors import NodeError
@@ -25,7 +26,6 @@ from node.service.admin.hook_states import HookState
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.overview import Activity
 from node.service.cluster.status import NodeState
-from node.workers.html.formatting import counted, number
 
 SHOWN = 20
 OUTPOSTS_SHOWN = 50
@@ -119,7 +119,7 @@ def _hook_row(state: HookState) -> HookRow:
     facts = []
     if state.waiting:
         tone = "warn"
-        facts.append(f"{counted(state.waiting, 'event')} pending for {number(state.waited_s)} s")
+        facts.append(f"{counted(state.waiting, 'event')} pending for {duration(state.waited_s)}")
     if state.problem:
         tone = "bad"
         facts.insert(0, state.problem)
@@ -194,7 +194,7 @@ def _of_peer(peer: PeerState, heard: bool) -> Line:
     words = (
         "no heartbeat yet"
         if peer.last_seen_s is None
-        else f"unreachable for {_duration(peer.last_seen_s)}"
+        else f"unreachable for {duration(peer.last_seen_s)}"
     )
     installation = installation_of(peer.node, peer.url)
     return Line(
@@ -204,10 +204,3 @@ def _of_peer(peer: PeerState, heard: bool) -> Line:
         peer.reason,
         installation.start[0] + (f"  # {installation.place}" if installation.place else ""),
     )
-
-
-def _duration(seconds: float) -> str:
-    for unit, unit_s in (("day", 86_400), ("hour", 3600), ("minute", 60)):
-        if seconds >= 2 * unit_s:
-            return counted(int(seconds // unit_s), unit)
-    return f"{number(seconds)} s"
