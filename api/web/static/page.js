@@ -17,6 +17,13 @@ async function load(address, signal) {
 
 all("main > .pending:not(:last-child)").forEach((preview) => preview.remove());
 
+// ---- on a narrow screen, the row of tabs scrolls, and begins with the current tab in view.
+
+for (const tab of all(".repository nav [aria-current]")) {
+  const row = tab.parentElement;
+  row.scrollLeft = tab.getBoundingClientRect().right - row.getBoundingClientRect().right;
+}
+
 // ---- copying. Browsers give scripts the clipboard only over TLS or on localhost.
 
 function offerCopying(root = document) {
