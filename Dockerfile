@@ -39,7 +39,10 @@ RUN python3 -m venv --without-pip /opt/build \
  && python3 -m pip --python /opt/build/bin/python install --disable-pip-version-check --quiet --no-cache-dir \
         --require-hashes --only-binary :all: --requirement /tmp/requirements-build.lock
 WORKDIR /src
-COPY pyproject.toml README.md ./
+COPY pyproject.toml README.md SECURITY.md compose.yaml ./
+COPY docs docs
+COPY tests/README.md tests/
+COPY chart/values.yaml chart/
 COPY node node
 COPY broker broker
 COPY api api

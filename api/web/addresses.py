@@ -17,6 +17,7 @@ from api.web import (
     cluster,
     contents,
     downloads,
+    manual,
     new,
     pushes,
     releases,
@@ -95,6 +96,8 @@ ADDRESSES = (
     _site("/-/admin/webhooks", FULL_TOKEN, hooks.change, "POST"),
     _site("/-/admin/log", FULL_TOKEN, log.show),
     _site("/-/cluster", EVERYBODY, cluster.show),
+    # A browser does not ask for HTML when it loads an image.
+    Address(re.compile("/-/help(?:/(?P<name>.*))?"), EVERYBODY, manual.show, for_programs=True),
     _site("/-/push/(?P<txn>[^/]+)", ANYBODY, pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),

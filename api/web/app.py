@@ -23,6 +23,7 @@ from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
+from node.common import manual
 from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service
@@ -143,7 +144,8 @@ class Web:
 
 
 def _load() -> None:
-    """Loads the templates and static files.
+    """Loads the templates and static files, and lists the manual.
     It is called on first use, so the cost is avoided if nobody uses the web UI."""
     templates()
     static.files()
+    manual.files()

@@ -14,7 +14,7 @@ from api.incomplete import require_complete
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import client_address, log_entry_of
-from api.web import cluster, downloads, pushes
+from api.web import cluster, downloads, manual, pushes
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
 from api.web.sign_in import COOKIE
@@ -45,7 +45,7 @@ async def admit(
     scope = req.request.scope
     if req.request.method == "POST":
         _check_origin(req)
-    if address is not None and address.answer is not cluster.show:
+    if address is not None and address.answer not in (cluster.show, manual.show):
         allow_stand_in(for_repository=address.needs.on is On.REPOSITORY)
 
     await _identify(req, address)

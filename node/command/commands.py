@@ -92,6 +92,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
         "open": "cluster.browser:open_page",
         "status": "cluster.status:status",
         "down": "local.down:command",
+        "manual": "manual:show",
     },
     "Use a remote cluster": {
         "login": "remote.login:login",

@@ -5,6 +5,8 @@ import re
 from dataclasses import dataclass
 from urllib.parse import quote
 
+ID_PREFIX = "md-"
+"""Prefixes a document's ids, so that they do not collide with the page's own ids."""
 PATH_LENGTH_MAX = 4096
 """Servers and proxies commonly refuse a request line above 8 KiB."""
 
@@ -55,3 +57,9 @@ class Links:
 def fits(path: str) -> bool:
     """Whether the path can appear in a URL."""
     return not _NOT_IN_AN_ADDRESS.search(path) and len(quote(path)) <= PATH_LENGTH_MAX
+
+
+def manual_address(root: str, name: str = "", anchor: str = "") -> str:
+    """Returns the address of a file of the manual, or of its contents."""
+    path = f"{root}/-/help/{name}".removesuffix("/")
+    return f"{path}#{ID_PREFIX}{anchor}" if anchor else path

@@ -19,7 +19,7 @@ from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
 
 
-class RequestLogEntry(NamedTuple):
+class Visit(NamedTuple):
     path: str
     says: str
     status: int = 200
@@ -27,59 +27,56 @@ class RequestLogEntry(NamedTuple):
 
 
 VISITS = {
-    "repositories": RequestLogEntry("/", "The shop's front end"),
-    "search": RequestLogEntry("/?q=front+topic:shop", "The shop's front end", signed_in=False),
-    "no match": RequestLogEntry("/?q=nothing", "No matching repositories."),
-    "fork": RequestLogEntry("/acme/shop", "internal, archived, fork"),
-    "an owner": RequestLogEntry("/ada", "The shop's front end", signed_in=False),
-    "sign in": RequestLogEntry("/-/sign-in", "Token", signed_in=False),
-    "nothing": RequestLogEntry("/ada/nothing", "This page does not exist", 404, signed_in=False),
-    "empty": RequestLogEntry("/ada/empty", "git push -u origin"),
-    "front": RequestLogEntry("/ada/web", "where it listens"),
-    "file": RequestLogEntry("/ada/web/files/main:src/pkt.py", "def third"),
-    "picture": RequestLogEntry("/ada/web/files/main:logo.svg", "Show the source"),
-    "log": RequestLogEntry("/ada/web/log", "Name the third step"),
-    "commit": RequestLogEntry("/ada/web/commit/main", "A number said too little."),
-    "compare": RequestLogEntry("/ada/web/compare/main...topic", "1 commit ahead"),
-    "refs": RequestLogEntry("/ada/web/refs", "v1.0"),
-    "releases": RequestLogEntry("/ada/web/releases", "The first release"),
-    "release": RequestLogEntry("/ada/web/releases/tag/v1.0", "web.tar.gz"),
-    "find": RequestLogEntry("/ada/web/find/main:?q=pkt", "src/pkt.py"),
-    "blame": RequestLogEntry("/ada/web/blame/main:src/pkt.py", "Name the third step"),
-    "cluster": RequestLogEntry("/-/cluster", "node-3"),
-    "pushes": RequestLogEntry("/ada/web/pushes", "topic"),
-    "restore": RequestLogEntry(
-        f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"
-    ),
-    "push": RequestLogEntry("/-/push/{push}", "committed"),
-    "new": RequestLogEntry("/-/new", "Default branch"),
-    "trash": RequestLogEntry("/-/trash", "ada/old"),
-    "account": RequestLogEntry("/-/account", "laptop"),
-    "settings": RequestLogEntry("/ada/web/settings", "Protected branches"),
-    "accounts": RequestLogEntry("/-/admin/accounts", "cluster admin"),
-    "an account": RequestLogEntry("/-/admin/accounts/ada", "laptop"),
-    "groups": RequestLogEntry("/-/admin/groups", "2 members"),
-    "a group": RequestLogEntry("/-/admin/groups/acme", "Remove the group"),
-    "later members": RequestLogEntry("/-/admin/groups/acme?members_from=b", "First"),
-    "webhooks": RequestLogEntry("/-/admin/webhooks", "New webhook"),
-    "access log": RequestLogEntry("/-/admin/log", "grant acme: read"),
-    "filtered access log": RequestLogEntry(
+    "repositories": Visit("/", "The shop's front end"),
+    "search": Visit("/?q=front+topic:shop", "The shop's front end", signed_in=False),
+    "no match": Visit("/?q=nothing", "No matching repositories."),
+    "fork": Visit("/acme/shop", "internal, archived, fork"),
+    "an owner": Visit("/ada", "The shop's front end", signed_in=False),
+    "sign in": Visit("/-/sign-in", "Token", signed_in=False),
+    "nothing": Visit("/ada/nothing", "This page does not exist", 404, signed_in=False),
+    "empty": Visit("/ada/empty", "git push -u origin"),
+    "front": Visit("/ada/web", "where it listens"),
+    "file": Visit("/ada/web/files/main:src/pkt.py", "def third"),
+    "picture": Visit("/ada/web/files/main:logo.svg", "Show the source"),
+    "log": Visit("/ada/web/log", "Name the third step"),
+    "commit": Visit("/ada/web/commit/main", "A number said too little."),
+    "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
+    "refs": Visit("/ada/web/refs", "v1.0"),
+    "releases": Visit("/ada/web/releases", "The first release"),
+    "release": Visit("/ada/web/releases/tag/v1.0", "web.tar.gz"),
+    "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
+    "blame": Visit("/ada/web/blame/main:src/pkt.py", "Name the third step"),
+    "manual": Visit("/-/help", "The gitquorum manual", signed_in=False),
+    "page of the manual": Visit("/-/help/docs/use/ci.md", "Connect your CI"),
+    "search in the manual": Visit("/-/help?q=dead+machine", "Replace a dead machine"),
+    "cluster": Visit("/-/cluster", "node-3"),
+    "pushes": Visit("/ada/web/pushes", "topic"),
+    "restore": Visit(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
+    "push": Visit("/-/push/{push}", "committed"),
+    "new": Visit("/-/new", "Default branch"),
+    "trash": Visit("/-/trash", "ada/old"),
+    "account": Visit("/-/account", "laptop"),
+    "settings": Visit("/ada/web/settings", "Protected branches"),
+    "accounts": Visit("/-/admin/accounts", "cluster admin"),
+    "an account": Visit("/-/admin/accounts/ada", "laptop"),
+    "groups": Visit("/-/admin/groups", "2 members"),
+    "a group": Visit("/-/admin/groups/acme", "Remove the group"),
+    "later members": Visit("/-/admin/groups/acme?members_from=b", "First"),
+    "webhooks": Visit("/-/admin/webhooks", "New webhook"),
+    "access log": Visit("/-/admin/log", "grant acme: read"),
+    "filtered access log": Visit(
         "/-/admin/log?account=nobody&from=2020-01-01", "No change matches."
     ),
-    "hostile pushes": RequestLogEntry(f"/{HOSTILE}/pushes", "<script>alert(3)"),
-    "hostile push": RequestLogEntry("/-/push/{hostile_push}", "<script>alert(3)"),
-    "hostile settings": RequestLogEntry(f"/{HOSTILE}/settings", "<script>alert(3)"),
-    "hostile front": RequestLogEntry(f"/{HOSTILE}", SCRIPT),
-    "hostile file": RequestLogEntry(
-        f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT
-    ),
-    "hostile compare": RequestLogEntry(
-        f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"
-    ),
-    "hostile commit": RequestLogEntry(f"/{HOSTILE}/commit/main", SCRIPT),
-    "hostile refs": RequestLogEntry(f"/{HOSTILE}/refs", "<script>alert(3)"),
-    "hostile find": RequestLogEntry(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
-    "hostile blame": RequestLogEntry(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
+    "hostile pushes": Visit(f"/{HOSTILE}/pushes", "<script>alert(3)"),
+    "hostile push": Visit("/-/push/{hostile_push}", "<script>alert(3)"),
+    "hostile settings": Visit(f"/{HOSTILE}/settings", "<script>alert(3)"),
+    "hostile front": Visit(f"/{HOSTILE}", SCRIPT),
+    "hostile file": Visit(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
+    "hostile compare": Visit(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
+    "hostile commit": Visit(f"/{HOSTILE}/commit/main", SCRIPT),
+    "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
+    "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
+    "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
 }
 MALICIOUS = [name for name in VISITS if name.startswith("hostile")]
 """Each of these pages is also visited with ordinary content."""
@@ -141,7 +138,7 @@ def tabs(browser: Browser, scene: Scene) -> Iterator[tuple[Page, Page]]:
         yield one, other
 
 
-def visit(page: Page, scene: Scene, wanted: RequestLogEntry) -> None:
+def visit(page: Page, scene: Scene, wanted: Visit) -> None:
     page.context.clear_cookies()
     if wanted.signed_in:
         page.context.add_cookies([{"name": "gitquorum", "value": scene.session, "url": scene.url}])
@@ -224,7 +221,7 @@ def test_push_mirrors_show_their_states_and_an_accessible_form(
     examine(page)
     visit(page, scene, VISITS["hostile settings"])
     assert SCRIPT in page.inner_text(".mirrors")
-    visit(page, scene, RequestLogEntry("/-/admin/log?record=hook:github", "added a push mirror"))
+    visit(page, scene, Visit("/-/admin/log?record=hook:github", "added a push mirror"))
     assert "hook" not in page.inner_text(".log")
 
 

@@ -192,7 +192,14 @@ def _create_network(name: str) -> Iterator[str]:
 def checkout() -> bytes:
     """Returns a tar archive of this checkout as it is now, without the tests."""
     listed = git(
-        "ls-files", "-z", "--cached", "--others", "--exclude-standard", "--", ":!tests", cwd=ROOT
+        "ls-files",
+        "-z",
+        "--cached",
+        "--others",
+        "--exclude-standard",
+        "--",
+        ":!tests/*/*",
+        cwd=ROOT,
     ).out
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:

@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from node.common import manual
 from tests.containers.containers import settings
 from tests.containers.engine import ROOT, Engine, docker, inspect
 from tests.support.waiting import wait
@@ -59,6 +60,11 @@ def test_a_node_can_write_only_to_its_data_folder(image: str) -> None:
         assert said.splitlines()[0] == "data"
         assert said.count("ermission denied") == 2
         assert said.split()[-1] == user.split(":")[0]
+
+
+def test_the_image_has_the_whole_manual(image: str) -> None:
+    listed = sh(image, "python -c 'from node.common import manual; print(*manual.files())'")
+    assert listed.split() == list(manual.files())
 
 
 def test_the_image_contains_no_build_or_test_tools(image: str) -> None:
@@ -212,6 +218,11 @@ def test_the_build_context_contains_no_secrets_and_no_git_history() -> None:
         "node",
         "broker",
         "api",
+        "docs",
+        "SECURITY.md",
+        "tests/README.md",
+        "compose.yaml",
+        "chart/values.yaml",
         "tools/healthcheck",
     }
 

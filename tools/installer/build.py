@@ -19,6 +19,7 @@ from tools.installer.output import InstallError, run, say
 from tools.installer.releases import Release, Releases, sync
 
 PACKAGES = ("node", "broker", "api")
+MANUAL = ("docs", "SECURITY.md", "tests/README.md", "compose.yaml", "chart/values.yaml")
 RUNTIME_LOCK = "requirements-runtime.lock"
 BUILD_LOCK = "requirements-build.lock"
 STEP_TIMEOUT_S = 1800.0
@@ -60,8 +61,9 @@ def read_sources(checkout: Path) -> dict[str, bytes]:
     """Reads the files once, so that the release matches its name even if the checkout changes
     during the build."""
     paths = [checkout / name for name in ("pyproject.toml", RUNTIME_LOCK, BUILD_LOCK)]
-    for package in PACKAGES:
-        paths += [path for path in (checkout / package).rglob("*") if path.is_file()]
+    for name in (*PACKAGES, *MANUAL):
+        top = checkout / name
+        paths += [path for path in (top, *top.rglob("*")) if path.is_file()]
     names = sorted(path.relative_to(checkout) for path in paths)
     return {
         str(name): (checkout / name).read_bytes()

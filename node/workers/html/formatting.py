@@ -16,11 +16,12 @@ from typing import Any
 from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
+from node.common.manual import REFERENCE
 from node.common.text.wording import duration
 from node.workers.charsets import INVISIBLE, visible
 from node.workers.html.job import PageJob
 from node.workers.html.line_breaks import LineBreaks
-from node.workers.links import Links, fits
+from node.workers.links import Links, fits, manual_address
 from node.workers.revisions import short_name
 
 DAY_S = 86_400
@@ -48,6 +49,7 @@ def environment(*folders: Path) -> Environment:
     )
     made.filters |= {
         "visible": visible,
+        "with_manual_links": with_manual_links,
         "name": name,
         "when": when,
         "size": size,
@@ -173,3 +175,15 @@ def render(template: str, job: PageJob, **values: Any) -> bytes:
         .render(job=job, links=links_of(job), **values)
         .encode("utf-8", "replace")
     )
+
+
+def with_manual_links(message: str, root: str) -> Markup:
+    """Renders a message as HTML, with its references to the manual as links."""
+
+    def link(topic: str) -> Markup:
+        page, _, anchor = topic.partition("#")
+        address = manual_address(root, f"docs/{page}.md", anchor)
+        return Markup('<a href="{}">gitquorum manual {}</a>').format(address, topic)
+
+    parts = REFERENCE.split(visible(message))
+    return Markup().join(link(part) if index % 2 else part for index, part in enumerate(parts))

@@ -7,7 +7,7 @@ from functools import partial
 from node.protocol.model.lfs import file_named_by
 from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.workers.git import Absent, Git, TooMuch
-from node.workers.html import blame, commits, files, notes, refs, search
+from node.workers.html import blame, commits, files, manual, notes, refs, search
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
@@ -73,6 +73,7 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "find": search.show,
     "blame": blame.show,
     "notes": notes.show,
+    "manual": manual.show,
     "blob": blob,
     "patch": patch,
     "archive": archive,

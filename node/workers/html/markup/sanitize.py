@@ -5,15 +5,16 @@ from another server becomes a link, so that the other server does not learn who 
 """
 
 import re
-import unicodedata
 from html import escape
 from html.parser import HTMLParser
 
 import nh3
 from markupsafe import Markup
 
+from node.common.text.anchors import Anchors
 from node.workers.charsets import visible
-from node.workers.html.markup.targets import ID_PREFIX, Targets, anchor
+from node.workers.html.markup.targets import Resolver, anchor
+from node.workers.links import ID_PREFIX
 
 _TAGS = """a abbr b blockquote br caption cite code dd del details div dl dt em figcaption figure
 h2 h3 h4 h5 h6 hr i img ins kbd li mark ol p pre q rp rt ruby s samp small span strong sub summary
@@ -63,7 +64,7 @@ _BETWEEN_MARKS = re.compile("[^\u061c\u200e\u200f]+")
 These harmless marks are kept, because right-to-left text needs them."""
 
 
-def sanitized(html: str, targets: Targets) -> Markup:
+def sanitized(html: str, targets: Resolver) -> Markup:
     rewriter = _Rewriter(targets)
     rewriter.feed(html)
     return Markup(_CLEANER.clean(rewriter.finish()))
@@ -81,7 +82,7 @@ def linkified(text: str) -> Markup:
 class _Rewriter(HTMLParser):
     """Rewrites addresses and anchors. Its output is not safe yet."""
 
-    def __init__(self, targets: Targets) -> None:
+    def __init__(self, targets: Resolver) -> None:
         super().__init__()
         self._html: list[str] = []
         self._targets = targets
@@ -91,7 +92,7 @@ class _Rewriter(HTMLParser):
         self._links: list[tuple[int, dict[str, str]]] = []
         """The document's links. They are written last, after all anchors are known."""
         self._ids: set[str] = set()
-        self._slugs: dict[str, int] = {}
+        self._anchors = Anchors()
         self._level = 1
         """The level of the last heading.
         Screen readers get consecutive levels, even if the author skipped a level."""
@@ -139,7 +140,8 @@ class _Rewriter(HTMLParser):
             self._heading = None
             self._level = min(int(shown[1]), self._level + 1)
             level = {} if shown == f"h{self._level}" else {"aria-level": str(self._level)}
-            self._html[at] = _tag(shown, given | self._new_id(self._slug("".join(words))) | level)
+            own = self._new_id(self._anchors.add("".join(words)))
+            self._html[at] = _tag(shown, given | own | level)
         if tag != "br":  # browsers read </br> as a second line break
             self._html.append(f"</{shown}>")
 
@@ -159,17 +161,6 @@ class _Rewriter(HTMLParser):
             return {}
         self._ids.add(name)
         return {"id": ID_PREFIX + name}
-
-    def _slug(self, words: str) -> str:
-        """Returns the anchor that GitHub would generate for this heading."""
-        kept = (
-            each
-            for each in words.lower()
-            if each in " -_" or unicodedata.category(each)[0] in "LMN"
-        )
-        slug = "".join(kept).replace(" ", "-")
-        self._slugs[slug] = count = self._slugs.get(slug, -1) + 1
-        return f"{slug}-{count}" if count else slug
 
     def _image(self, given: dict[str, str]) -> str:
         source = self._targets.address(given.get("src", ""), "raw")

@@ -3,13 +3,12 @@
 import posixpath
 import re
 from collections.abc import Container
+from typing import Protocol
 from urllib.parse import parse_qs, quote, unquote, urlsplit
 
 from node.workers.git import Entry, Git
-from node.workers.links import Links, fits
+from node.workers.links import ID_PREFIX, Links, fits
 
-ID_PREFIX = "md-"
-"""Prefixes a document's ids, so that they do not collide with the page's own ids."""
 FOLDERS_MAX = 64
 """The maximum number of folders in which link targets are checked.
 Each folder costs one git process."""
@@ -27,6 +26,12 @@ def anchor(name: str) -> str:
     return name.lower().removeprefix("user-content-")
 
 
+class Resolver(Protocol):
+    def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
+        """Returns a link's URL, or an empty string if the target does not exist.
+        ``ids`` are the document's anchors."""
+
+
 class Targets:
     """Resolves a document's links.
     The document is in ``folder``, within the commit or tree ``top``."""
@@ -39,8 +44,6 @@ class Targets:
         self._listings: dict[str, dict[str, Entry]] = {}
 
     def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
-        """Returns a link's URL, or an empty string if the target does not exist.
-        ``ids`` are the document's anchors."""
         try:
             parts = urlsplit(given.strip())
         except ValueError:

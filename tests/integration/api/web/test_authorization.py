@@ -55,6 +55,7 @@ OF_THE_SITE = (
     "/-/trash",
     "/-/account",
     "/-/cluster",
+    "/-/help",
     "/-/push/20260101-0",
 )
 OF_THE_SITE += ("/-/sign-in/corp", "/-/sign-in/corp/callback")
