@@ -14,7 +14,7 @@ import typer
 
 from node import __version__
 from node.client.errors import CommandError, Exit
-from node.command.commands import RootGroup
+from node.command.commands import HELP_OPTIONS, RootGroup
 from node.command.help import Command
 from node.command.lazy import resume_collection
 from node.command.local.home import FOLDER, Home
@@ -28,6 +28,7 @@ app = typer.Typer(
         "Exit codes: 0 done, 1 failed, 2 usage error, 3 not found, 4 unavailable or aborted, "
         "5 outcome unknown."
     ),
+    context_settings={"help_option_names": HELP_OPTIONS},
     add_completion=False,
     pretty_exceptions_enable=False,
     rich_markup_mode="rich",

@@ -247,6 +247,7 @@ class RepositoryRoutes:
             size=sum(map(size_of, packs)),
             done_bytes=sum(map(size_of, done_packs)),
             large_files=len(register.files),
+            sweep_days=self._config.sweep_days,
             can_keep_orphans=not self._service.sweeps.refuses_keeping(),
         )
         deleted = await self._service.sweeps.dropped_count(register)

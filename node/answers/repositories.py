@@ -186,6 +186,7 @@ class SweepState(TypedDict):
         ]
     ]
     large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
+    sweep_days: NotRequired[Annotated[float, "For how many days unreachable objects are kept."]]
     can_keep_orphans: NotRequired[
         Annotated[
             bool,

@@ -7,7 +7,9 @@ docstring is the help text.
 
 from typing import Any
 
-from node.command.lazy import LazyGroup
+from node.command.lazy import LazyGroup, SectionedGroup
+
+HELP_OPTIONS = ["--help", "-h"]
 
 LIKELY_MEANT = {
     **dict.fromkeys(("ls", "show", "status"), "gitquorum backup list FOLDER"),
@@ -29,7 +31,7 @@ class _BackupGroup(LazyGroup):
                 f"Did you mean: {LIKELY_MEANT[args[0]]}? For a folder of that name, "
                 f"write ./{args[0]}"
             )
-        short = args and args[0] not in (*self.commands, "--help")
+        short = args and args[0] not in (*self.commands, *HELP_OPTIONS)
         return super().parse_args(ctx, ["make", *args] if short else args)
 
 
@@ -42,33 +44,47 @@ def _group(help_: str, cls: type[LazyGroup] = LazyGroup, /, **commands: str) -> 
     )
 
 
-_REPO = _group(
-    "Manage repositories and their permissions.",
-    create="repo.repositories:create",
-    fork="repo.repositories:fork",
-    import_="repo.imports:import_",
-    mirror="repo.mirror:mirror",
-    list="repo.repositories:show_list",
-    show="repo.repositories:show",
-    where="repo.where:where",
-    recover="integrity.recover:recover",
-    rescue="integrity.rescued:rescue",
-    access="repo.settings:show",
-    grant="repo.settings:grant",
-    edit="repo.settings:edit_command",
-    outposts="repo.outposts:show",
-    conflicts="repo.outposts:conflicts",
-    protect="access.protect:protect",
-    job="access.jobs:job",
-    search="repo.search:search",
-    reflog="repo.undo:reflog",
-    restore_ref="repo.undo:restore_ref",
-    sweep="repo.sweep:sweep",
-    rename="repo.names:rename",
-    delete="repo.deletion:delete",
-    trash="repo.names:trash",
-    undelete="repo.names:undelete",
-    purge="repo.names:purge",
+_REPO = SectionedGroup(
+    {
+        "Create and copy": {
+            "create": "repo.repositories:create",
+            "fork": "repo.repositories:fork",
+            "import": "repo.imports:import_",
+            "mirror": "repo.mirror:mirror",
+        },
+        "Look up": {
+            "list": "repo.repositories:show_list",
+            "show": "repo.repositories:show",
+            "search": "repo.search:search",
+            "where": "repo.where:where",
+        },
+        "Settings and permissions": {
+            "edit": "repo.settings:edit_command",
+            "rename": "repo.names:rename",
+            "access": "repo.settings:show",
+            "grant": "repo.settings:grant",
+            "protect": "access.protect:protect",
+            "job": "access.jobs:job",
+        },
+        "Undo and recover": {
+            "reflog": "repo.undo:reflog",
+            "restore-ref": "repo.undo:restore_ref",
+            "recover": "integrity.recover:recover",
+            "rescue": "integrity.rescued:rescue",
+        },
+        "Outposts": {
+            "outposts": "repo.outposts:show",
+            "conflicts": "repo.outposts:conflicts",
+        },
+        "Delete": {
+            "sweep": "repo.sweep:sweep",
+            "delete": "repo.deletion:delete",
+            "trash": "repo.names:trash",
+            "undelete": "repo.names:undelete",
+            "purge": "repo.names:purge",
+        },
+    },
+    help="Manage repositories and their permissions.",
 )
 _NODE = _group(
     "Add, drain and remove nodes. Changes need a node's private key, "
@@ -245,16 +261,12 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
 }
 
 
-class RootGroup(LazyGroup):
+class RootGroup(SectionedGroup):
     """``gitquorum`` itself, with the commands of ``SECTIONS``."""
 
     def __init__(self, *, commands: dict[str, Any], **settings: Any) -> None:
-        table = {
-            name: entry or commands[name]
-            for section in SECTIONS.values()
-            for name, entry in section.items()
+        sections = {
+            title: {name: entry or commands[name] for name, entry in section.items()}
+            for title, section in SECTIONS.items()
         }
-        super().__init__(commands=table, **settings)
-
-    def section_of(self, name: str) -> str:
-        return next(title for title, section in SECTIONS.items() if name in section)
+        super().__init__(sections, **settings)

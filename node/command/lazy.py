@@ -37,6 +37,18 @@ class LazyGroup(TyperGroup):
         return "Commands"
 
 
+class SectionedGroup(LazyGroup):
+    """A group whose help lists the commands under several headings."""
+
+    def __init__(self, sections: dict[str, dict[str, Any]], **settings: Any) -> None:
+        commands = {name: entry for each in sections.values() for name, entry in each.items()}
+        super().__init__(commands=commands, **settings)
+        self._sections = sections
+
+    def section_of(self, name: str) -> str:
+        return next(title for title, section in self._sections.items() if name in section)
+
+
 def resume_collection() -> None:
     """Re-enables garbage collection after the imports, and excludes all objects loaded so far from
     collection.

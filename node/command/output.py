@@ -41,6 +41,11 @@ class Output:
         width = None if sys.stdout.isatty() else PIPE_WIDTH
         self._out = _PlainConsole(highlight=False, soft_wrap=True, width=width)
 
+    @property
+    def terminal_width(self) -> int | None:
+        """It is ``None`` if the result goes to a pipe or a file, or is JSON."""
+        return self._out.width if sys.stdout.isatty() and not self.as_json else None
+
     def progress(self, line: str) -> None:
         """Prints a progress line to stderr."""
         self._err.print(line)

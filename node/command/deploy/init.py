@@ -9,6 +9,7 @@ from typing import Annotated, Any
 import typer
 
 from node.client.errors import CommandError, Exit
+from node.client.wording import counted
 from node.command.deploy.compose import ComposeOptions, init_compose
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines
@@ -203,7 +204,9 @@ def _init_local(home: Home, given: InitOptions, output: Output) -> dict[str, Any
             force=given.force,
             access=given.access,
         )
-    output.progress(f"made {home.folder}: {given.nodes} nodes; start them with: gitquorum up")
+    output.progress(
+        f"made {home.folder}: {counted(given.nodes, 'node')}; start them with: gitquorum up"
+    )
     return {
         "directory": str(home.folder),
         "nodes": [{"id": n.id, "url": n.url, "config": str(n.config)} for n in made.nodes],

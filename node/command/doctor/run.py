@@ -6,16 +6,15 @@ The checks run in a thread, so that no wait of theirs can outlast ``LIMIT_S``.
 import os
 import shlex
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Annotated
 
 import typer
-from rich.console import Group
 
 from node.checks import backups, health, nodes
-from node.checks.check import Check, by_answer, shown_losses
+from node.checks.check import Check, by_answer
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent
 from node.client.threads import ends_within
@@ -47,15 +46,15 @@ from node.command.doctor import (
     webhooks,
 )
 from node.command.doctor.links import LinkTests
+from node.command.doctor.report import report
 from node.command.doctor.statuses import Statuses
 from node.command.local.folders import is_lost, newest_list
 from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
 from node.command.local.init import PORT
 from node.command.observability import containers
 from node.command.options import At, From, cluster_of, home_of
-from node.command.output import Output, table
+from node.command.output import Output
 from node.command.remote.cluster import RemoteHome
-from node.common.text.printable import printable
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
@@ -117,7 +116,8 @@ def doctor(
         for each in findings
     ]
     remote = isinstance(home, RemoteHome)
-    output.result([asdict(finding) for finding in findings], _text(findings, remote=remote))
+    shown = report(findings, output.terminal_width, remote=remote)
+    output.result([asdict(finding) for finding in findings], shown)
     problems = sum(finding.state == "problem" for finding in findings)
     if problems:
         raise CommandError(f"{problems} problem{'s' if problems > 1 else ''} found", Exit.FAILED)
@@ -286,30 +286,3 @@ def _for_folder(home: Home, command: str) -> str:
     if isinstance(home, RemoteHome) or home.folder == default.absolute():
         return command
     return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
-
-
-def _text(findings: Sequence[Check], *, remote: bool) -> Group:
-    """Formats the findings.
-    Commands are printed below the table, so that their lines are not wrapped."""
-    rows = []
-    lines = []
-    for each in findings:
-        state = "PROBLEM" if each.state == "problem" else each.state
-        rows.append((state, each.check, each.detail, each.fix))
-        if not (each.commands or each.elsewhere):
-            continue
-        lines += ["", f"# {each.detail}"]
-        if not each.fix.startswith("gitquorum "):
-            lines.append(f"# {each.fix}")
-        lines += (f"# {line}" for line in shown_losses(each.may_lose))
-        lines += each.commands
-        lines += (f"# {step.place}: {step.command}" for step in each.elsewhere)
-    if remote and any(each.commands for each in findings):
-        lines += [
-            "",
-            (
-                "# Changes to nodes need a node's key: run these commands on a node's machine, "
-                "with -C and its folder."
-            ),
-        ]
-    return Group(table(("", "check", "found", "fix with"), rows), *map(printable, lines))

@@ -114,7 +114,7 @@ def _purge_statement(home: Home) -> str:
 
 
 def _stop(home: Home, cluster: Cluster, output: Output) -> dict[str, Any]:
-    with output.waiting(f"stopping {len(cluster.nodes)} nodes …"):
+    with output.waiting(f"stopping {counted(len(cluster.nodes), 'node')} …"):
         nodes = processes.stop(cluster.nodes, STOP_TIMEOUT_S)
     for name, how in nodes.items():
         output.progress(f"{name}: {how}")

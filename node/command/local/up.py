@@ -189,7 +189,9 @@ def up(
         for_prometheus(home, cluster)
 
     if not started:
-        output.progress(f"already up: {len(cluster.nodes)} nodes, {cluster.broker.title}")
+        output.progress(
+            f"already up: {counted(len(cluster.nodes), 'node')}, {cluster.broker.title}"
+        )
     state = link.status(home, cluster)
     if state:
         output.progress(link.summary(state))
@@ -266,7 +268,8 @@ def _find_or_make(
             home, nodes=founders, base_port=base_port, access=options.access, regions=counts
         )
         output.progress(
-            f"made {home.folder}: {founders} nodes, ports {base_port} to {cluster.nodes[-1].port}"
+            f"made {home.folder}: {counted(founders, 'node')}, "
+            f"ports {base_port} to {cluster.nodes[-1].port}"
         )
         if founders < nodes:
             output.progress(
@@ -365,7 +368,7 @@ def _start_missing(
         if cluster.broker.kind != "direct" and broker.running():
             brokers.wait_connected(cluster, output)
     waited_s = time.monotonic() - began
-    output.progress(f"{len(cluster.nodes)} nodes ready to write after {waited_s:.1f} s")
+    output.progress(f"{counted(len(cluster.nodes), 'node')} ready to write after {waited_s:.1f} s")
     return cluster, started
 
 

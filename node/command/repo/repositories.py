@@ -2,7 +2,7 @@
 
 from base64 import urlsafe_b64encode
 from itertools import islice
-from typing import Annotated
+from typing import Annotated, TypedDict
 
 import typer
 from rich.console import Group
@@ -24,6 +24,7 @@ from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import ClientUrl, NodeUrl, RepoName
 from node.command.output import Output, facts, table
+from node.command.previews import size_text
 from node.protocol.model.names import check_owner
 from node.protocol.model.object_format import ObjectFormat
 
@@ -127,15 +128,15 @@ def fork(
     output.result(body, f"created {name} from version {got['version']} of {parent}: {told}")
 
 
-def show(url: NodeUrl, name: RepoName, output: Output) -> None:
+def show(url: NodeUrl, name: RepoName, output: Output, client_url: ClientUrl = "") -> None:
     """Show a repository and the state of each replica."""
     repository = repository_name(name)
     found = get(url, path_of(repository)).require(name, Repository)
     answer = get(url, path_of(repository) + "/replicas", local=True)
     replicas = answer.body_as(Replicas).get("replicas", [])
     body = {**found, "replicas": replicas}
-    plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
 
+    lacks: dict[str, object] = {}
     answer = get(url, path_of(repository) + "/missing-files?limit=1")
     if answer.ok:  # nodes up to 0.3.0 lack this route
         missing = answer.body_as(MissingFilePage)
@@ -146,16 +147,55 @@ def show(url: NodeUrl, name: RepoName, output: Output) -> None:
             "large_files_lost": missing["accepted"],
         }
         if count or not complete:
-            plain["large_files_missing"] = (
+            lacks["large_files_missing"] = (
                 f"{count if complete else 'not counted yet'}; see: "
                 f"gitquorum lfs missing {repository}"
             )
         if missing["accepted"]:
-            plain["large_files_lost"] = missing["accepted"]
+            lacks["large_files_lost"] = missing["accepted"]
 
-    fields = ("state", "version", "applied", "digest")
+    fields = ["state", "version", "applied"]
+    if output.terminal_width:
+        plain = _summary(url, client_url or url, found)
+        plain |= {key.replace("_", " "): value for key, value in lacks.items()}
+    else:
+        plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
+        plain |= lacks
+        fields.append("digest")
     rows = [(each.get("node_id"), *map(each.get, fields)) for each in replicas]
     output.result(body, Group(facts(plain), table(("node", *fields), rows)))
+
+
+class _Settings(TypedDict):
+    """A repository in GitHub's API, where every reader can see these settings."""
+
+    visibility: str
+    archived: bool
+
+
+def _summary(url: str, client_url: str, found: Repository) -> dict[str, object]:
+    """Returns what a person wants to know, and leaves out what does not apply."""
+    name = found["repo_id"]
+    visibility = ""
+    answer = get(url, f"/api/v3/repos/{name}")
+    if answer.ok:
+        settings = answer.body_as(_Settings)
+        visibility = settings["visibility"] + (", archived" if settings["archived"] else "")
+    files = found.get("large_files", 0)
+    unfinished = found.get("unfinished")
+    summary = {
+        "repository": name,
+        "description": found.get("about"),
+        "incomplete": unfinished and f"'{unfinished}' has not finished writing it",
+        "visibility": visibility,
+        "default branch": found["head"].removeprefix("refs/heads/"),
+        "size": size_text(found["size"]),
+        "large files": files and f"{files:,} ({size_text(found.get('large_files_size', 0))})",
+        "object format": found.get("object_format_fixed") and found.get("object_format"),
+        "clone URL": clone_url(client_url, name),
+        "path": found.get("path"),
+    }
+    return {label: value for label, value in summary.items() if value}
 
 
 def show_list(

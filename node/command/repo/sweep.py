@@ -122,9 +122,8 @@ def sweep(
         write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked
     )
     size = before["size"]
-    lately = (
-        f"everything that was reachable within sweep_days (since version {marked['keeps_from']})"
-    )
+    since = f"since version {marked['keeps_from']}"
+    lately = f"everything that was reachable within {_kept_for(before)} ({since})"
     kept = "only what branches and tags reach now" if now else lately
     if size >= LARGE_BYTES:
         slow = f"; nodes pack and check all of its {size_text(size)}, which takes minutes"
@@ -175,7 +174,7 @@ def _statement(
     if now:
         objects = "the Git objects that are unreachable now"
     else:
-        objects = "the Git objects that have been unreachable for sweep_days"
+        objects = f"the Git objects that have been unreachable for {_kept_for(state)}"
     yield f"  {objects} (about {size_text(preview['objects_size'])})" if preview else f"  {objects}"
     if preview:
         yield from _files(preview["large_files"], _UNREACHABLE)
@@ -190,13 +189,20 @@ def _statement(
         yield "If the cluster has a broker, it also empties the queue gitquorum.inspect."
 
 
+def _kept_for(state: SweepState) -> str:
+    days = state.get("sweep_days")
+    if days is None:  # nodes up to 0.7.0 do not report the setting
+        return "sweep_days"
+    return "1 day" if days == 1 else f"{days:g} days"
+
+
 def _kept_files(
     state: SweepState, preview: SweepPreview, *, now: bool, orphans: bool
 ) -> Iterator[str]:
     if orphans and not now:
         yield (
-            "It keeps the files that were uploaded within sweep_days. To delete those orphans too, "
-            "add --now."
+            f"It keeps the files that were uploaded within {_kept_for(state)}. "
+            "To delete those orphans too, add --now."
         )
     found = preview["orphans"]
     if not found["count"]:

@@ -282,6 +282,11 @@ async def test_a_partitioned_node_eventually_admits_only_operators(tmp_path: Pat
                 words(answer),
             )
         assert (await viewers["stranger"].get("/-/sign-in")).status == 200
+        for role in "stranger", "reader":
+            assert "Disaster recovery" in await viewers[role].reads("/-/help/docs/run/recovery.md")
+        image = await ask(here.apps[A], "GET", "/-/help/docs/images/push.png")
+        assert image.headers["content-type"] == "image/png"
+        assert (await viewers["stranger"].get("/-/help/docs/../pyproject.toml")).status == 404
         assert SECRET in await viewers["operator"].reads("/acme/hidden")
         here.cluster.network.cut = set()
 
