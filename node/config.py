@@ -498,7 +498,7 @@ class Config(BaseSettings):
         default=(),
         description=(
             "OIDC issuers for single sign-on and CI jobs: name, url, audience, and the settings "
-            "for the browser (docs/use/access.md). The same on all nodes. "
+            "for the browser (docs/use/company-login.md). The same on all nodes. "
             "Never reuse a name for another issuer."
         ),
     )

@@ -70,7 +70,8 @@ class SignatureBy(TypedDict):
 )
 class CertificateState(TypedDict):
     """The proof that a change is committed.
-    It can be verified offline with the nodes' public keys (docs/reference/rest.md)."""
+    It can be verified offline with the nodes' public keys
+    (see: gitquorum manual reference/rest)."""
 
     repository: str
     voters: Annotated[str, "Digest of the voter set."]

@@ -251,7 +251,7 @@ class Files:
                 return name
         raise CommandError(
             f"{self.stored_name(file)} has no usable name left; "
-            "see 'Damaged files' in docs/run/backup-buckets.md"
+            "see: gitquorum manual run/backup-buckets#damaged-files"
         )
 
 

@@ -96,7 +96,7 @@ class BackupOutcome:
             )
         if self.incomplete:
             problem = f"{name} lacks large files of {some(self.incomplete)}"
-            raise CommandError(f"{problem}: see 'Lost files' in docs/reference/large-files.md")
+            raise CommandError(f"{problem}; see: gitquorum manual reference/large-files#lost-files")
         if self.unsearched:
             problem = f"git cannot read {some(self.unsearched)} in {name}"
             raise CommandError(f"{problem}; run: gitquorum backup verify {folder}")

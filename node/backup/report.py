@@ -160,12 +160,13 @@ class Report:
             )
         if self.lacking:
             raise CommandError(
-                f"the backup lacks {counted(self.lacking, 'large file')}: "
-                "see 'Lost files' in docs/reference/large-files.md"
+                f"the backup lacks {counted(self.lacking, 'large file')}; "
+                "see: gitquorum manual reference/large-files#lost-files"
             )
         if self.incomplete:
             advice = (
-                "to use what has arrived, see 'Large repositories' in docs/reference/backups.md"
+                "to use what has arrived, "
+                "see: gitquorum manual reference/backups#large-repositories"
             )
             raise CommandError(
                 f"{self.incomplete[0]} was incomplete at the backup, and cannot be cloned; {advice}"

@@ -35,7 +35,9 @@ def scheduled_backups(statuses: Reports) -> list[Check]:
     detail = "no backup is scheduled"
     if not all("backup_age_s" in each for each in reports.values()):
         detail = "the nodes that answer know of no backup schedule"
-    fix = "gitquorum schedule-backup s3://BUCKET/PREFIX, or FOLDER (docs/run/backup.md)"
+    fix = (
+        "gitquorum schedule-backup s3://BUCKET/PREFIX, or FOLDER (see: gitquorum manual run/backup)"
+    )
     return [Check("backup", "note", detail, fix)]
 
 

@@ -64,7 +64,7 @@ def broker_connections(statuses: Reports) -> list[Check]:
                     "broker connection",
                     "problem",
                     said,
-                    "docs/run/troubleshooting.md, The broker is down",
+                    "see: gitquorum manual run/troubleshooting#the-broker-is-down",
                 )
             )
     if found or not connected:
@@ -101,7 +101,7 @@ def disks_encrypted(statuses: Reports) -> list[Check]:
                 "encryption",
                 "note",
                 f"no encrypted disk: {nodes}",
-                "docs/run/deploy.md, Encrypted disks",
+                "see: gitquorum manual run/deploy#encrypted-disks",
             )
         )
     if nodes := found.get(None):
@@ -144,8 +144,8 @@ def large_files(statuses: Reports) -> list[Check]:
 
 def bucket_works(statuses: Reports) -> list[Check]:
     fix = (
-        "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy: "
-        "docs/reference/large-files.md"
+        "check lfs_endpoint, the node's credentials for the bucket, and the bucket's policy; "
+        "see: gitquorum manual reference/large-files"
     )
     problems = by_answer(statuses, "lfs_store_problem")
     return [

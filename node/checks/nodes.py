@@ -25,7 +25,8 @@ _DEGRADED = {
     ),
     "network": (
         "problem",
-        "see the findings about links, and docs/run/network.md; the node resumes by itself",
+        "check the findings about links; the node resumes by itself "
+        "(see: gitquorum manual run/network)",
     ),
     "python": ("problem", "as root, in a checkout of gitquorum on its machine: make install"),
     "behind": (
@@ -87,8 +88,8 @@ def history(statuses: Reports) -> list[Check]:
     if not nodes:
         return []
     wait = (
-        "do not remove another disk meanwhile; if this persists, see docs/run/troubleshooting.md, "
-        "History is missing"
+        "do not remove another disk meanwhile; if this persists, "
+        "see: gitquorum manual run/troubleshooting#history-is-missing"
     )
     return [
         Check("history", "problem", f"not all past changes are downloaded yet on {nodes}", wait)
@@ -151,7 +152,7 @@ def rescued_repositories(node: str, count: int) -> Check:
     detail = f"{node} has {kept} in {RESCUED}, with pushes that may exist only there"
     fix = (
         "copy the pushes into new repositories, or delete the folders "
-        "(docs/run/recovery.md, Data that was kept aside)"
+        "(see: gitquorum manual run/recovery#data-that-was-kept-aside)"
     )
     return Check("kept aside", "problem", detail, fix)
 

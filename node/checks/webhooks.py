@@ -31,8 +31,8 @@ def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     names = [f"{each['name']} ({covered(each)})" for each in unreadable]
     if names:
         fix = (
-            "put the old hook.key on every node, "
-            "or set each secret again through GitHub's API (docs/reference/webhooks.md)"
+            "put the old hook.key on every node, or set each secret again through GitHub's API "
+            "(see: gitquorum manual reference/webhooks)"
         )
         return [
             Check(

@@ -124,7 +124,8 @@ def read_private(path: Path) -> Ed25519PrivateKey:
     """
     content = read_secret(
         path,
-        "put this node's private key back, or make a new one (docs/run/keys.md, Rotate a node key)",
+        "put this node's private key back, or make a new one "
+        "(see: gitquorum manual run/keys#rotate-a-node-key)",
     )
     try:
         key = load_pem_private_key(decode(content, path, errors="replace").encode(), password=None)

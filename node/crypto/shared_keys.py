@@ -116,7 +116,7 @@ class KeyFiles:
         except OSError as error:
             raise KeyRefused(
                 f"cannot write to {path.parent}: {error.strerror}; run the command where that "
-                "folder is writable (docs/run/keys.md, Read-only key folders)"
+                "folder is writable (see: gitquorum manual run/keys#read-only-key-folders)"
             ) from error
 
     def _write(self, change: KeyChange) -> None:
@@ -142,7 +142,7 @@ class KeyFiles:
 
 _PEERS_NEED_CA = (
     'with mutual_tls = "off", it checks its peers against the CA that it read at its start; '
-    "turn on mutual TLS first (docs/run/deploy.md, Between nodes)"
+    "turn on mutual TLS first (see: gitquorum manual run/deploy#between-nodes)"
 )
 
 

@@ -106,7 +106,7 @@ class Validity:
                 fix = f"{command} --now, and give all clients the new {CA}"
             else:
                 fix = f"{command}, and when all clients have the new {CA}: {command} --finish"
-            fix += " (docs/run/keys.md)"
+            fix += " (see: gitquorum manual run/keys)"
         return Finding(
             f"the CA of {self.file} {_dates(self.issuer, at)}",
             _if_clock_is_right(fix, refused),

@@ -125,7 +125,8 @@ class MembersChanged(JournalRefused):
     def __init__(self, configured: Sequence[str], actual: Sequence[str], source: str) -> None:
         super().__init__(
             f"members lists {', '.join(configured)}, but {source} has {', '.join(actual)}. "
-            "Restore that list. To add or remove nodes, use gitquorum node (docs/run/scaling.md)"
+            "Restore that list. To add or remove nodes, use gitquorum node "
+            "(see: gitquorum manual run/scaling)"
         )
 
 

@@ -45,6 +45,7 @@ def test_the_alerts_and_their_documentation_match_one_to_one() -> None:
     assert entries == list(alerts())
     for name, rule in alerts().items():
         assert rule["annotations"]["runbook"] == f"docs/run/monitoring.md#{name.lower()}"
+        assert rule["annotations"]["help"] == f"gitquorum manual run/monitoring#{name.lower()}"
 
 
 def test_the_documentation_states_the_severity_and_delay_of_every_alert() -> None:

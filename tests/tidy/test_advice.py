@@ -11,6 +11,7 @@ from typer.main import get_command
 from node.__main__ import app
 from node.command.commands import SECTIONS
 from node.command.lazy import LazyGroup
+from node.common import manual
 
 ROOT = Path(__file__).parents[2]
 CLIENTS = ("node/command/", "node/client/", "node/backup/", "node/importing/")
@@ -99,6 +100,15 @@ def messages():
         for text in STRING.findall(CONTINUATION.sub("", source))
         if " " in text
     ]
+
+
+def test_messages_refer_to_the_manual_by_a_command_that_works():
+    topics = {topic for _, text in messages() for topic in manual.REFERENCE.findall(text)}
+    assert len(topics) > 30
+    assert [topic for topic in topics if not manual.look_up(topic)] == []
+    # The descriptions of the settings appear only in the manual, where their paths become links.
+    with_paths = {file for file, text in messages() if re.search(r"docs/\w+/[\w-]+\.md", text)}
+    assert with_paths == {"node/config.py"}
 
 
 @pytest.mark.slow

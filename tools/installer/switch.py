@@ -106,7 +106,7 @@ class Switch:
             raise InstallError(
                 f"{refusal}: it supports levels up to {supported}, and the cluster was finalized "
                 "at a higher one. Only a backup from before then leads back; "
-                "see Finalize in docs/run/upgrading.md"
+                "see: gitquorum manual run/upgrading#finalize"
             )
         return me, found["suspect_after_s"], status
 

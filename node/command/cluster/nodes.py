@@ -484,8 +484,8 @@ def call(
 
     if answer.problem.get("type", "").endswith("/no-such-path"):
         raise CommandError(
-            f"{what}: {url} runs a version that is too old; "
-            "upgrade the cluster first (docs/run/upgrading.md)"
+            f"{what}: {url} runs a version that is too old; upgrade the cluster first "
+            "(see: gitquorum manual run/upgrading)"
         )
     if answer.problem.get("type", "").endswith("/address-not-recorded"):
         raise CommandError(answer.reason, Exit.UNKNOWN)

@@ -71,8 +71,8 @@ def _remaining_secrets(node: str, *, tls: bool) -> str:
             "and start another."
         ),
         (
-            "It also has any broker and bucket credentials: see docs/run/keys.md, "
-            "After a machine is lost or stolen."
+            "It also has any broker and bucket credentials; "
+            "see: gitquorum manual run/keys#after-a-machine-is-lost-or-stolen"
         ),
     ]
     return "\n".join(lines)

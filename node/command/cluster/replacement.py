@@ -67,8 +67,8 @@ def _invite(
 ) -> None:
     if lost[0].installation.kind in ("compose", "kubernetes"):
         raise CommandError(
-            "a container's key is kept outside it, "
-            "so replace only its volume (docs/run/recovery.md, Replace a dead machine)",
+            "a container's key is kept outside it, so replace only its volume "
+            "(see: gitquorum manual run/recovery#replace-a-dead-machine)",
             Exit.USAGE,
         )
     cluster = Availability.of(home)

@@ -296,7 +296,7 @@ class _Project:
                 if there != wanted and self._options.broker_cluster:
                     raise CommandError(
                         f"{self._home.folder} was made for a single broker; to change that, "
-                        "see docs/run/deploy.md"
+                        "see: gitquorum manual run/deploy"
                     )
                 return "quorum" if there == "quorum" else "classic"
         return wanted
@@ -347,7 +347,7 @@ class _Project:
                 "# Made by gitquorum init --compose, which makes it again if it is removed, "
                 "and otherwise leaves it alone."
             ),
-            "# Every setting is described in docs/reference/settings.md.",
+            "# Every setting is described in: gitquorum manual reference/settings",
             f"node_id = {toml_string(node)}",
             f"cluster = {toml_string(self._options.name)}",
             'data_dir = "/data"',
@@ -446,7 +446,7 @@ class _Project:
         if not self._env.exists():
             head = (
                 "# Made by gitquorum init --compose, which only adds what is missing; "
-                "see docs/run/deploy.md."
+                "see: gitquorum manual run/deploy"
             )
             lines = [head, *(assignment(name, value) for name, value in missing.items())]
             # It holds no secret, and every Docker user reads it.

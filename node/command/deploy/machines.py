@@ -84,7 +84,7 @@ def init_machines(
         write_node(folder, member, members, name, {}, "gitquorum init --url")
     marker.unlink()
     output.progress(f"made {', '.join(names)}: each has the private key of one node")
-    output.progress("next: copy them to their machines. docs/run/deploy.md has the commands")
+    output.progress("next: copy them to their machines; see: gitquorum manual run/deploy")
     return {"made": names}
 
 
@@ -131,14 +131,14 @@ def _node_toml(
     me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
 ) -> str:
     lines = [
-        f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.",
+        f"# Made by {made_by}. Every setting is described in: gitquorum manual reference/settings",
         f"node_id = {toml_string(me.id)}",
         f"cluster = {toml_string(cluster)}",
         f"host = {toml_string(listen_host(me.url))}",
         f"port = {urlsplit(me.url).port or 443}",
     ]
     if "ssh_port" not in settings:
-        lines.append("# ssh_port = 3021  # turns on git over SSH: docs/use/git.md")
+        lines.append("# ssh_port = 3021  # turns on git over SSH; see: gitquorum manual use/git")
     for name, value in settings.items():
         lines.append(f"{name} = {toml_string(value) if isinstance(value, str) else value}")
     lines += [

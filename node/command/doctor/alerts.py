@@ -25,7 +25,7 @@ def alerts_delivered(home: Home) -> list[Check]:
                     "alerts",
                     "note",
                     f"{NOBODY}: this node has no metrics_port",
-                    "docs/run/monitoring.md",
+                    "see: gitquorum manual run/monitoring",
                 )
             ]
     return []

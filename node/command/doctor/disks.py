@@ -32,7 +32,7 @@ def data_dirs(home: Home, cluster: Cluster) -> list[Check]:
 
 def _gone(node: ClusterNode) -> Check:
     fix = (
-        "mount its volume, or put it back; if it is lost, start the node, "
-        "which then rejoins (docs/run/recovery.md)"
+        "mount its volume, or put it back; if it is lost, start the node, which then rejoins "
+        "(see: gitquorum manual run/recovery)"
     )
     return Check("disk", "problem", f"{node.data} is missing", fix)

@@ -17,8 +17,6 @@ from node.common.platform.operator_files import unsaved
 from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data
 
-MANUAL = "docs/run/recovery.md"
-
 _Reports = dict[str, Health]
 """The health report of each node that returned one."""
 
@@ -49,8 +47,8 @@ def one_cluster(statuses: Statuses) -> list[Check]:
         report["standing"] == "rejoining" for report in reports.values()
     ):
         fix = (
-            f"put back the newest data of any node; if that is gone, restore a backup ({MANUAL}, "
-            "All data is lost)"
+            "put back the newest data of any node; if that is gone, restore a backup "
+            "(see: gitquorum manual run/recovery#all-data-is-lost)"
         )
         return [
             Check(
@@ -66,7 +64,10 @@ def one_cluster(statuses: Statuses) -> list[Check]:
 def data_kept_aside(cluster: Cluster) -> list[Check]:
     """Reports data that a node set aside because it belongs to the wrong cluster or history.
     Only an operator deletes it."""
-    fix = f"fetch what you need, and then delete it ({MANUAL}, Data that was kept aside)"
+    fix = (
+        "fetch what you need, and then delete it "
+        "(see: gitquorum manual run/recovery#data-that-was-kept-aside)"
+    )
     return [
         Check(
             "kept aside",
@@ -132,8 +133,8 @@ def _conflict(
     others = [node for node in ids if ids[node] != kept]
     detail = f"the nodes belong to different clusters: {found}"
     fix = (
-        f"if a node runs on the wrong volume, mount the right one and restart it ({MANUAL}, "
-        "Two clusters were founded)."
+        "if a node runs on the wrong volume, mount the right one and restart it "
+        "(see: gitquorum manual run/recovery#two-clusters-were-founded)."
     )
     if any(
         rank(ids[node])[0] == rank(kept)[0] and _is_in_use(reports.get(node, {})) for node in others
@@ -170,8 +171,8 @@ def _is_in_use(report: Health) -> bool:
 
 def _all_empty(nodes: Sequence[ClusterNode]) -> Check:
     fix = (
-        "mount or put back their data, and restart them. If all of it is lost, "
-        f"found a new cluster and restore a backup ({MANUAL}, All data is lost)"
+        "mount or put back their data, and restart them. If all of it is lost, found a new "
+        "cluster and restore a backup (see: gitquorum manual run/recovery#all-data-is-lost)"
     )
     check = Check(
         "cluster",

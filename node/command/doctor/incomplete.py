@@ -74,8 +74,8 @@ def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
 def _incomplete(name: str, command: str) -> Check:
     fix = (
         "unless it is still running, run it again with the same arguments; or give up with: "
-        f"gitquorum repo delete {name}; to keep what has arrived, see docs/run/backup.md, "
-        "Large repositories"
+        f"gitquorum repo delete {name}; to keep what has arrived, "
+        "see: gitquorum manual reference/backups#large-repositories"
     )
     return Check(
         "incomplete", "note", f"{name} cannot be cloned until '{command}' has finished", fix

@@ -18,7 +18,7 @@ from node.command.local.home import ClusterNode
 TIMEOUT_S = SURVEY_S_MAX + 1.5
 CONGESTED_S = 0.7
 """If a small probe takes this long, a large one may fail only for lack of time."""
-MANUAL = "docs/run/network.md"
+MANUAL = "see: gitquorum manual run/network"
 
 Pair = tuple[str, str]
 """The names of a sender and a receiver."""
@@ -135,7 +135,7 @@ class LinkTests:
             yield Check("links", "problem", detail, fix)
         for _, path in by_common_node(self._congested):
             detail = f"congestion or packet loss: 12 kB did not always arrive in time {path}"
-            yield Check("links", "problem", detail, f"check the link with iperf3: {MANUAL}")
+            yield Check("links", "problem", detail, f"check the link with iperf3; {MANUAL}")
 
     @property
     def _lost(self) -> set[Pair]:
@@ -220,5 +220,5 @@ def _blocked(detail: str, node: str, senders: list[str], link: Link) -> Check:
 def _mtu_advice(sender: str, url: str) -> str:
     return (
         f"on {sender}, find the largest size that passes: ping -M do -s 1472 "
-        f"{urlsplit(url).hostname} (8972 for jumbo frames); then lower the MTU: {MANUAL}"
+        f"{urlsplit(url).hostname} (8972 for jumbo frames); then lower the MTU; {MANUAL}"
     )

@@ -119,8 +119,8 @@ def key_accepted(home: Home, statuses: Statuses) -> list[Check]:
             )
             stop = "gitquorum uninstall" if own.is_here else " && ".join(own.installation.stop)
             fix = (
-                f"if it was removed, stop it ({stop}) "
-                "and erase its disk; it can return only under a new name (docs/run/scaling.md)"
+                f"if it was removed, stop it ({stop}) and erase its disk; it can return only "
+                "under a new name (see: gitquorum manual run/scaling)"
             )
             return [Check("removed", "problem", detail, fix)]
     return []

@@ -47,7 +47,7 @@ def rates_suffice(statuses: Statuses, links: Collection[Pair]) -> list[Check]:
     found = [_thin(min(thin[pair] for pair in group), path) for group, path in by_common_node(thin)]
     if measured != pairs:
         detail = f"the rate is unknown for {len(pairs - measured)} of {len(pairs)} pairs of nodes"
-        found.append(Check("rates", "note", detail, f"measure them with iperf3: {MANUAL}"))
+        found.append(Check("rates", "note", detail, f"measure them with iperf3; {MANUAL}"))
     elif pairs and not found:
         found.append(
             Check(
@@ -107,6 +107,6 @@ def _thin(rate: float, path: str) -> Check:
         return Check("rates", "note", f"{detail}, so large pushes are slow")
     fix = (
         f"give it at least {NEEDED_MBIT_PER_S} Mbit/s, or stop what else uses it; "
-        f"check with iperf3: {MANUAL}"
+        f"check with iperf3; {MANUAL}"
     )
     return Check("rates", "problem", detail, fix)

@@ -141,7 +141,8 @@ def _replace(cluster: Availability, needed: Sequence[str]) -> Check:
         )
     if len(places) < len(needed) or any(place.installation.kind != "systemd" for place in places):
         return problem(
-            f"{fix}start again with the saved keys and no data (docs/run/recovery.md), and {AGAIN}"
+            f"{fix}start again with the saved keys and no data "
+            f"(see: gitquorum manual run/recovery), and {AGAIN}"
         )
     fix += (
         f"set up new machines under the same names with the commands that this prints, and {AGAIN}"
@@ -211,7 +212,7 @@ def _moves(cluster: Availability) -> list[Check]:
 def _not_added(node: ClusterNode) -> Check:
     detail = f"{node.id} runs, but has not been added to the cluster"
     if node.address:
-        fix = "add it with gitquorum node add --key (docs/run/scaling.md, Add a node)"
+        fix = "add it with gitquorum node add --key (see: gitquorum manual run/scaling#add-a-node)"
         return Check("nodes", "problem", detail, fix)
     return Check("nodes", "problem", detail, "gitquorum up", ("gitquorum up",))
 

@@ -42,7 +42,7 @@ def _listed(findings: Sequence[Check], width: int) -> Iterator[Text]:
         yield Text.assemble((label, _STYLES[each.state]), found[len(label) :])
         if each.fix:
             # A fix often contains a command, which a line break would cut in two.
-            yield Text.assemble(_INDENT, ("fix: ", "bold"), printable(each.fix))
+            yield Text.assemble(_INDENT, ("→ ", "bold"), printable(each.fix))
 
 
 def _commands(findings: Sequence[Check], *, remote: bool) -> Iterator[str]:

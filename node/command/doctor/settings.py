@@ -29,7 +29,8 @@ def node_configuration(node: ClusterNode) -> Check:
             "configuration",
             "problem",
             str(error),
-            error.fix or "restore the key file, or replace the node (docs/run/recovery.md)",
+            error.fix
+            or "restore the key file, or replace the node (see: gitquorum manual run/recovery)",
         )
     except CertificateRefused as error:
         fix = (
@@ -44,13 +45,18 @@ def node_configuration(node: ClusterNode) -> Check:
             read_hook_key(config.hook_key)
     except KeyRefused as error:
         return Check(
-            "configuration", "problem", str(error), "docs/reference/webhooks.md, For operators"
+            "configuration",
+            "problem",
+            str(error),
+            "see: gitquorum manual reference/webhooks#for-operators",
         )
     try:
         if config.ssh_url:
             read_host_keys(config.ssh_host_keys)
     except KeyRefused as error:
-        return Check("configuration", "problem", str(error), "docs/reference/git.md, Host keys")
+        return Check(
+            "configuration", "problem", str(error), "see: gitquorum manual reference/git#host-keys"
+        )
     found = None if certificate is None else certificate.validity.finding(datetime.now(UTC))
     if found:
         commands = (_renew(node),) if found.renewable else ()

@@ -99,7 +99,10 @@ def _issue(hosts: Iterable[str], file: Path, key: Path) -> x509.Certificate:
     except KeyRefused as refused:
         raise CommandError(str(refused)) from refused
     except OSError as error:
-        advice = "run this where that folder is writable (docs/run/keys.md, Read-only key folders)"
+        advice = (
+            "run this where that folder is writable "
+            "(see: gitquorum manual run/keys#read-only-key-folders)"
+        )
         raise CommandError(f"cannot write to {file.parent}: {error.strerror}; {advice}") from error
 
 

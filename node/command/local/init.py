@@ -153,8 +153,8 @@ def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access
     joins = place.region != cluster.nodes[0].region
     head = [
         (
-            "# Made by gitquorum init. Every setting is described in docs/reference/settings.md "
-            "and node/config.py;"
+            "# Made by gitquorum init. Every setting is described in: gitquorum manual "
+            "reference/settings;"
         ),
         "# the environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file.",
         f"node_id = {toml_string(place.id)}",
@@ -224,7 +224,8 @@ def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
         if isinstance(rows, list) and rows and isinstance(rows[0], dict)
     }
     return (
-        f"# Made by {made_by}. Every setting is described in docs/reference/settings.md.\n"
+        f"# Made by {made_by}. Every setting is described in: gitquorum manual "
+        "reference/settings\n"
         + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
         + "".join(_toml_tables(name, rows) for name, rows in tables.items())
     )

@@ -50,8 +50,8 @@ def replace_local(
         others = [node for node in cluster.nodes if node.config.exists() and node not in lost]
         if not others:
             raise CommandError(
-                "cannot rejoin: no node with data is left; "
-                "restore a backup into a new cluster (docs/run/recovery.md)"
+                "cannot rejoin: no node with data is left; restore a backup into a new cluster "
+                "(see: gitquorum manual run/recovery)"
             )
         up.check_ports([node for node in lost if not processes.running(node)])
         members = _members(cluster, others)

@@ -1,4 +1,4 @@
-# Made by gitquorum init --observability. Yours to edit; see docs/run/monitoring.md.
+# Made by gitquorum init --observability. Yours to edit; see: gitquorum manual run/monitoring
 route:
   receiver: people
   group_by: [cluster, alertname]

@@ -49,8 +49,8 @@ def init_observability(
     for note in folder.notes:
         output.progress(note)
     output.progress(
-        "next: start Prometheus and Alertmanager with these files. "
-        "docs/run/monitoring.md has the commands"
+        "next: start Prometheus and Alertmanager with these files; "
+        "see: gitquorum manual run/monitoring"
     )
     return {"made": made}
 

@@ -17,7 +17,7 @@ def prometheus_yml(
     lines = [
         (
             "# Made by gitquorum, which makes it again if it is removed. Yours to edit; "
-            "see docs/run/monitoring.md."
+            "see: gitquorum manual run/monitoring"
         ),
         "global:",
         "  scrape_interval: 15s",

@@ -31,8 +31,8 @@ from node.protocol.model.object_format import ObjectFormat
 PAGE = 100
 LIST_MAX = 10_000
 UPLOAD_ADVICE = (
-    "in a clone that has them, run git lfs push --all with this server's URL (with a .lfsconfig: "
-    "docs/use/migrate.md)"
+    "in a clone that has them, run git lfs push --all with this server's URL (with a "
+    ".lfsconfig, see: gitquorum manual use/migrate)"
 )
 FORK_S = 3600.0
 """The timeout of a fork. It is long because each node reads all packs once."""

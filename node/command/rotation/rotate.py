@@ -26,13 +26,13 @@ from node.crypto.tls import POLL_S
 Keys = tuple[SharedKey, ...]
 
 _NO_CA = (
-    "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. "
-    "If the certificates come from your own CA, "
-    "revoke that of the removed machine there (docs/run/keys.md, Your own CA)"
+    "no node serves a certificate from the cluster's own CA, so there is nothing to rotate. If "
+    "the certificates come from your own CA, revoke that of the removed machine there "
+    "(see: gitquorum manual run/keys#your-own-ca)"
 )
 _HELM = (
-    "the pods are unchanged: apply the Secret again, and restart them (docs/run/keys.md, "
-    "Read-only key folders)"
+    "the pods are unchanged: apply the Secret again, and restart them "
+    "(see: gitquorum manual run/keys#read-only-key-folders)"
 )
 
 Finish = Annotated[

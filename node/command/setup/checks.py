@@ -62,7 +62,12 @@ def _installation(had_node: bool) -> list[Check]:
         )
     if not (system_path(UNITS).is_dir() and service.ask("systemctl", "show", "--property=Version")):
         found.append(
-            Check("systemd", "problem", "systemd is not running", "docs/run/deploy.md, Containers")
+            Check(
+                "systemd",
+                "problem",
+                "systemd is not running",
+                "see: gitquorum manual run/deploy#containers",
+            )
         )
     unit = None if had_node else service.existing_unit()
     if unit:

@@ -297,7 +297,8 @@ def _broker(text: str | None, url: str) -> str:
             )
         if parts.scheme == "amqp" and not is_loopback(each):
             raise CommandError(
-                "--broker needs amqps://, because amqp:// is not encrypted (docs/run/deploy.md)",
+                "--broker needs amqps://, because amqp:// is not encrypted "
+                "(see: gitquorum manual run/deploy)",
                 Exit.USAGE,
             )
         if unquote(parts.username or "") == FOUNDER:

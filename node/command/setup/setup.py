@@ -153,9 +153,9 @@ def _starts_over(home: MachineNode, plan: Plan) -> bool:
     if isinstance(plan, Joining) and plan.node_id == folder.own_node(home.folder).id:
         return True
     raise CommandError(
-        f"nothing was changed, because {', '.join(peers)} still count this machine's node as "
-        "a member; check it with: gitquorum doctor. To take it out of that cluster, "
-        "see docs/run/scaling.md, Remove a node",
+        f"nothing was changed, because {', '.join(peers)} still count this machine's node as a "
+        "member; check it with: gitquorum doctor. To take it out of that cluster, "
+        "see: gitquorum manual run/scaling#remove-a-node",
         Exit.USAGE,
     )
 

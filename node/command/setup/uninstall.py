@@ -60,7 +60,7 @@ def uninstall(
         if yes and peers and not force:
             raise CommandError(
                 f"this node is still in a cluster with {', '.join(peers)}. Remove it first "
-                "(docs/run/scaling.md, Remove a node), or add --force",
+                "(see: gitquorum manual run/scaling#remove-a-node), or add --force",
                 Exit.USAGE,
             )
         lines = [

@@ -433,7 +433,7 @@ def _paused(mirror: str, what: str, restore: str = "") -> MirrorFailed:
     return MirrorFailed(
         Cause.PAUSED,
         f"{what}, and the target may have the only copy of the newest pushes: fetch them "
-        f"(docs/run/recovery.md#get-pushes-back-from-a-mirror), then run: "
+        "(see: gitquorum manual run/recovery#get-pushes-back-from-a-mirror), then run: "
         f"gitquorum push-mirror resume {mirror}",
         restore=restore,
     )

@@ -23,7 +23,7 @@ def test_a_terminal_shows_problems_last_and_never_breaks_a_fix(capsys):
         "ok       git: git version 2.39.5",
         "PROBLEM  processes: node-3 is gone, and",
         "         has left no log",
-        f"         fix: {FIX}",
+        f"         → {FIX}",
     ]
 
 
