@@ -25,7 +25,7 @@ from api.hosts import check_host
 from api.problems import Problem, code_field, problem, request_id_of
 from api.request_log import RequestLog, RequestLogEntry, log_entry_of
 from node.access.basis import BasisChanged
-from node.access.edit import HookAbsent, HookExists, TokenExists
+from node.access.edit import HookAbsent, HookExists, LabelTaken, TokenExists
 from node.access.records import RecordRefused
 from node.answers.expiries import WARNING_HEADER
 from node.catalog.repository_edits import NameTaken
@@ -166,8 +166,11 @@ def as_problem(error: Exception) -> Problem:
             return problem("upgrade-blocked", _sentence(error))
         case BasisChanged():
             return problem("precondition-failed", _sentence(error))
+        # These two messages begin with a name, which must keep its case.
         case TokenExists():
-            return problem("token-exists", _sentence(error))
+            return problem("token-exists", f"{error}.")
+        case LabelTaken():
+            return problem("bad-record", f"{error}.")
         case HookExists():
             return problem("hook-exists", _sentence(error))
         case HookAbsent():

@@ -66,6 +66,8 @@ CHANGED_MAX = 500
 CHANGED_BYTES_MAX = 256 * 1024
 """Limits the total size of the records changed by one request, because all nodes read those records
 at the same moment."""
+_CREDENTIALS = {"tokens": "a token", "keys": "a key", "jobs": "a CI job", "links": "a login"}
+"""The fields of a record whose labels must all differ, and what an entry of each is called."""
 
 Given = TypeVar("Given", Job, Key)
 Changed = dict[str, Record | None]
@@ -74,6 +76,10 @@ Changed = dict[str, Record | None]
 
 class TokenExists(RecordRefused):
     """A token of that name exists, and the request did not ask to replace it."""
+
+
+class LabelTaken(RecordRefused):
+    """The holder has a credential of another kind under that name."""
 
 
 class HookExists(RecordRefused):
@@ -329,13 +335,13 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         )
     named = {field: [*value] for field, value in fields.items() if isinstance(value, dict)}
 
-    # The labels in these fields must all differ.
-    labels = [
-        label for field in ("tokens", "keys", "jobs", "links") for label in named.get(field, ())
-    ]
+    labels = [label for field in _CREDENTIALS for label in named.get(field, ())]
     known = before and parts.excerpt(before, {**named, "tokens": labels})
+    old = msgspec.to_builtins(known)
     try:
-        after = decode(name, msgspec.json.encode(merged(msgspec.to_builtins(known), wish)))
+        new = merged(old, wish)
+        _check_labels_are_free(name, old, new)
+        after = decode(name, msgspec.json.encode(new))
     except RecursionError as error:
         raise RecordRefused(f"the settings of {name} are nested too deeply") from error
     if before is not None and type(after) is not type(before):
@@ -349,6 +355,26 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
         if isinstance(entries, Entries) and fields.get(field, {}) is not None
     }
     return with_fields(after, kept)
+
+
+def _check_labels_are_free(name: Name, old: object, new: object) -> None:
+    """``decode`` also refuses a repeated label, but cannot tell which credential had it first."""
+    before, after = _credentials(old), _credentials(new)
+    kept = dict(before & after)
+    for label, _ in sorted(after - before):
+        if label in kept:
+            raise LabelTaken(f"{name} already has {kept[label]} named {label}")
+
+
+def _credentials(record: object) -> set[tuple[str, str]]:
+    """Returns the label and the kind of each credential in a record's unchecked JSON."""
+    fields = record if isinstance(record, dict) else {}
+    return {
+        (label, kind)
+        for field, kind in _CREDENTIALS.items()
+        if isinstance(fields.get(field), dict)
+        for label in fields[field]
+    }
 
 
 def _check(access: AccessState, changed: Changed) -> None:

@@ -95,8 +95,7 @@ def add(
     def patch_of(held: ShownRecord) -> Patch:
         if name in held.get("tokens", {}):
             raise CommandError(
-                f"{holder.name} has a token {name}, so a key cannot use that name: "
-                "choose another --name"
+                f"{holder.name} already has a token named {name}: choose another --name"
             )
         # The same key may be added again under its name, to change its rights or expiry.
         same_name = held.get("keys", {}).get(name)

@@ -57,6 +57,33 @@ def test_merge_patches_follow_rfc_7396(target: object, patch: object, result: ob
     assert merged(target, patch) == result
 
 
+CREDENTIALS = {
+    "tokens": {"sha256": HASH},
+    "keys": {"key": KEY},
+    "links": "subject",
+    "jobs": {"issuer": "corp", "sub": "subject"},
+}
+
+
+@pytest.mark.parametrize(
+    ("holder", "has", "adds", "kind"),
+    [
+        ("ada", "keys", "tokens", "a key"),
+        ("ada", "tokens", "links", "a token"),
+        ("ada", "links", "keys", "a login"),
+        ("ada/web", "jobs", "tokens", "a CI job"),
+        ("ada/web", "keys", "jobs", "a key"),
+    ],
+)
+def test_a_refusal_names_the_credential_that_has_the_name(holder, has, adds, kind) -> None:
+    records = {"ada": {"kind": "user"}, "ada/web": {}}
+    records[holder][has] = {"laptop": CREDENTIALS[has]}
+    added = {adds: {"laptop": CREDENTIALS[adds]}}
+    with pytest.raises(RecordRefused, match=f"^{holder} already has {kind} named laptop$"):
+        edited(access(records), {holder: added})
+    assert edited(access(records), {holder: {has: {"laptop": None}, **added}})
+
+
 def test_one_edit_changes_several_records() -> None:
     changed = edited(
         WORLD,
