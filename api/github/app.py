@@ -83,7 +83,6 @@ ROUTES = (
     Route("GET", _ONE + "/branches/{ref:path}", FETCH, refs.branch),
     Route("GET", _ONE + "/tags", FETCH, refs.tags),
     Route("GET", _ONE + "/pulls", FETCH, root.pull_requests),
-    Route("GET", _ONE + "/commits/{rev:path}/pulls", FETCH, root.pull_requests),
     Route("POST", _ONE + "/statuses/{rev:path}", WRITE, statuses.create),
     Route("GET", _ONE + "/statuses/{rev:path}", FETCH, statuses.index),
     Route("GET", _ONE + "/commits/{rev:path}/statuses", FETCH, statuses.index),

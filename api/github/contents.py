@@ -9,7 +9,7 @@ from starlette.types import ASGIApp
 
 from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, ApiRequest
-from api.github.root import not_offered
+from api.github.root import not_offered, pull_requests
 from api.problems import problem
 from api.web.contents import run_page
 from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
@@ -129,6 +129,9 @@ async def commit(req: ApiRequest) -> Response:
     paging = req.paging(COMMIT_FILES)
     rev = await req.revision(req.parts["rev"])
     if not rev.oid:
+        # A route for this would hide a branch such as fix/pulls.
+        if rev.word.endswith("/pulls"):
+            return await pull_requests(req)
         if _BELOW_COMMIT.fullmatch(rev.word):
             raise not_offered(req.request.scope["path"])
         req.require_refs()

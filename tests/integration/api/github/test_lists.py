@@ -83,6 +83,10 @@ async def check_root(here, ada, bob, guest):
         assert await ada.get(path) == []
         await bob("GET", path, status=404)
         await guest("GET", path, status=401)
+    tip = (await ada.get("commits/main"))["sha"]
+    await ada("POST", "git/refs", {"ref": "refs/heads/fix/pulls", "sha": tip})
+    assert (await ada.get("commits/fix/pulls"))["sha"] == tip
+    await ada("DELETE", "git/refs/heads/fix/pulls", status=204)
     await ada("GET", f"{V3}/repos/acme/absent/pulls", status=404)
     refused = await ada("POST", "pulls", {"head": "topic", "base": "main"}, status=404)
     assert EXCLUDED in refused.json["message"]
