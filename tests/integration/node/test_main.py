@@ -121,6 +121,15 @@ def test_every_command_has_help(capsys: pytest.CaptureFixture[str]) -> None:
         assert "Usage:" in capsys.readouterr().out
 
 
+@pytest.mark.parametrize("name", ["", "repo", "backup", "backup list", "repo show", "doctor"])
+def test_the_short_option_prints_the_same_help(name, capsys):
+    assert command.main([*name.split(), "-h"]) == Exit.OK
+    short = capsys.readouterr().out
+    assert "-h, --help" in short
+    command.main([*name.split(), "--help"])
+    assert capsys.readouterr().out == short
+
+
 def test_the_help_text_groups_commands_by_task_and_starts_with_the_up_command(capsys):
     assert command.main(["--help"]) == Exit.OK
     lines = capsys.readouterr().out.splitlines()
