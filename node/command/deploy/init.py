@@ -205,7 +205,7 @@ def _init_local(home: Home, given: InitOptions, output: Output) -> dict[str, Any
             access=given.access,
         )
     output.progress(
-        f"made {home.folder}: {counted(given.nodes, 'node')}; start them with: gitquorum up"
+        f"made {home.folder}: {counted(given.nodes, 'node')}; start the cluster with: gitquorum up"
     )
     return {
         "directory": str(home.folder),
