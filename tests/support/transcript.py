@@ -122,7 +122,10 @@ class Comparer:
         typed = TRANSACTION.sub(
             lambda found: self.transactions.get(found[0], found[0]), step.command
         )
-        return _replaced(typed, self.ports)
+        return self.with_ports(typed)
+
+    def with_ports(self, command: str) -> str:
+        return _replaced(command, self.ports)
 
     def check(self, step: Step, ended: Ended) -> None:
         """Raises ``AssertionError`` if the output does not match.

@@ -1,5 +1,5 @@
 """Runs the tutorial's transcript verbatim, and compares the output word for word
-(tests/support/transcript.py).
+(tests/support/transcript.py). The guides follow in the same shell (tests/support/guides.py).
 
 The test differs from a first run only in these ways:
 
@@ -19,9 +19,10 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
+from node.command.local.home import FOLDER, METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests import ROOT
+from tests.support import guides
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
 from tests.support.transcript import GITCONFIG, Comparer, Shell, steps
 from tests.support.values.ssh import need, new_key, put_ssh, ssh_command
@@ -57,17 +58,18 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
     if server_script() is None:
         pytest.skip("rabbitmq-server is not installed")
     need("ssh", "git-lfs")
-    base_port = free_port_range(3)
+    base_port = free_port_range(4)
     comparer = Comparer(
         {
             str(3001 + above): str(base_port + above)
-            for above in (0, 1, 2, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)
+            for above in (0, 1, 2, 3, SSH_ABOVE, SSH_ABOVE + 1, METRICS_ABOVE)
         }
     )
     shell = Shell(clone, _environment(clone.parent, base_port))
     try:
         for step in steps((ROOT / "docs/start/tutorial.md").read_text()):
             comparer.check(step, shell.run(comparer.command(step), UP_TIMEOUT_S))
+        guides.follow(shell, comparer, clone / FOLDER)
     finally:
         shell.close()
 
@@ -82,6 +84,13 @@ def test_the_tutorials_transcript_includes_expected_output() -> None:
     assert any("gitquorum kill" in command for command in commands)
     silent = [step.command for step in found if set(step.words) <= {"…", ""}]
     assert len(silent) * 2 < len(found), f"nothing is said of what these print: {silent}"
+
+
+def test_the_guides_commands_name_only_loopback_once_their_addresses_are_replaced() -> None:
+    typed = [guides.on_loopback(command) for _, command in guides.commands()]
+    assert "git clone http://127.0.0.1:3001/acme/web.git && cd web" in typed
+    with pytest.raises(AssertionError, match="replace the address"):
+        guides.on_loopback("git clone https://other.invalid/acme/web.git")
 
 
 def _environment(folder: Path, base_port: int) -> dict[str, str]:
