@@ -112,10 +112,10 @@ def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
     return alice, bob, alice.push(work, WIRE).transaction
 
 
-def take(page: Page, name: str, path: str, scheme: str = "light") -> None:
+def take(page: Page, name: str, path: str) -> None:
     """Saves a screenshot of the page, up to ``HEIGHT``, with as many colors as fit in
     ``BYTES_MAX``."""
-    page.emulate_media(color_scheme=scheme)
+    page.emulate_media(color_scheme="light")
     assert page.goto(path).ok, path
     height = min(
         HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom")
@@ -136,15 +136,8 @@ def take(page: Page, name: str, path: str, scheme: str = "light") -> None:
 
 
 def take_all(page: Page, cluster: Lab, work: Path, bob: Person, push: str) -> None:
-    take(page, "repositories", "/")
     take(page, "repository", f"/{WIRE}")
-    take(page, "file", f"/{WIRE}/files/main:src/pkt.py", "dark")
-    take(page, "commits", f"/{WIRE}/log")
-    take(page, "commit", f"/{WIRE}/commit/main")
-    take(page, "find", f"/{WIRE}/find/main:?q=pkt")
     take(page, "push", f"/-/push/{push}")
-    take(page, "settings", f"/{WIRE}/settings")
-    take(page, "account", "/-/account", "dark")
     cluster.kill(3)
     wait(
         lambda: page.goto("/-/cluster") and "2 of 3" in page.inner_text("main"),
