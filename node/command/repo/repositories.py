@@ -5,7 +5,8 @@ from itertools import islice
 from typing import Annotated, TypedDict
 
 import typer
-from rich.console import Group
+from rich.console import Group, RenderableType
+from rich.text import Text
 
 from node.answers.outcomes import CommittedChange, Created
 from node.answers.repositories import Listed, MissingFilePage, Replicas, Repository, RepositoryPage
@@ -25,6 +26,7 @@ from node.client.writes import settled, show_notes, write
 from node.command.options import ClientUrl, NodeUrl, RepoName
 from node.command.output import Output, facts, table
 from node.command.previews import size_text
+from node.common.text.printable import printable
 from node.protocol.model.names import check_owner
 from node.protocol.model.object_format import ObjectFormat
 
@@ -158,12 +160,22 @@ def show(url: NodeUrl, name: RepoName, output: Output, client_url: ClientUrl = "
     if output.terminal_width:
         plain = _summary(url, client_url or url, found)
         plain |= {key.replace("_", " "): value for key, value in lacks.items()}
+        about: RenderableType = Group(*_unbroken_lines(plain), "")
     else:
         plain = {key: value for key, value in found.items() if not isinstance(value, dict | list)}
-        plain |= lacks
+        about = facts(plain | lacks)
         fields.append("digest")
     rows = [(each.get("node_id"), *map(each.get, fields)) for each in replicas]
-    output.result(body, Group(facts(plain), table(("node", *fields), rows)))
+    output.result(body, Group(about, table(("node", *fields), rows)))
+
+
+def _unbroken_lines(summary: dict[str, object]) -> list[Text]:
+    """A table would fold a long URL or path, which could then not be copied."""
+    width = max(map(len, summary))
+    return [
+        Text.assemble((label.ljust(width), "bold"), "  ", printable(str(value)))
+        for label, value in summary.items()
+    ]
 
 
 class _Settings(TypedDict):

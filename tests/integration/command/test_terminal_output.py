@@ -19,7 +19,8 @@ async def test_repo_show_gives_a_terminal_a_summary_and_a_pipe_the_fields(
         reader = (await here.account("bob", may="read")).token
         await here.create("root/web", {"a": "a"}, about="The shop", internal=True)
         piped = fields(await shell.run("repo show root/web", token=reader))
-        monkeypatch.setenv("COLUMNS", "80")
+        monkeypatch.setenv("COLUMNS", "40")  # too few for the URL
+        monkeypatch.setenv("LINES", "24")
         monkeypatch.setenv("TERM", "dumb")
         monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
         shown = fields(await shell.run("repo show root/web", token=reader))
@@ -30,7 +31,7 @@ async def test_repo_show_gives_a_terminal_a_summary_and_a_pipe_the_fields(
     assert shown["description"] == "The shop"
     assert shown["visibility"] == "internal"
     assert shown["default branch"] == "main"
-    assert re.fullmatch(r"[\d.]+ (bytes|kB)", shown["size"])
+    assert re.fullmatch(r"[\d.]+ k?B", shown["size"])
     assert shown["clone URL"] == f"{shell.url}/root/web.git"
 
 
