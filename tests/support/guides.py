@@ -28,7 +28,7 @@ REPLACED = {
     "https://old.example.org/acme": f"{SITE}/old",
     "bob:TOKEN": "bob:$BOBS_TOKEN",
     "OLD": f"{SITE}/old/billing.git",
-    "NEW": "$NEW",
+    "NEW": "$URL",
 }
 
 SKIPPED = {
@@ -56,10 +56,10 @@ BEFORE = {
         f'PORT={RECEIVER_PORT} "$PYTHON" -c "$RECEIVER_CODE" >/dev/null 2>&1 & '
         f"curl -s --retry 6 --retry-connrefused {RECEIVER}"
     ),
-    ("mirrors.md", "cd saved"): f"gitquorum repo create new/web && NEW={SITE}/new/web.git",
+    ("mirrors.md", "cd saved"): f"gitquorum repo create new/web && URL={SITE}/new/web.git",
     ("migrate.md", "gitquorum repo import https"): "gitquorum repo fork acme/web old/billing",
     ("migrate.md", "git clone --mirror"): (
-        f'gitquorum repo create acme/tools && NEW={SITE}/acme/tools.git && cd "$(mktemp -d)"'
+        f'gitquorum repo create acme/tools && URL={SITE}/acme/tools.git && cd "$(mktemp -d)"'
     ),
 }
 """What the text around a command asks the reader to do first, or supposes to have happened."""
