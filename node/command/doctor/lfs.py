@@ -84,7 +84,7 @@ def large_bodies(home: Home, cluster: Cluster) -> list[Check]:
     for node in cluster.nodes:
         with suppress(ValueError, OSError):  # the configuration check reports these errors
             urls.add(public_url_of(node.config, node.url))
-    fix = "raise the proxy's limit: docs/run/deploy.md, Behind a proxy"
+    fix = "raise the proxy's limit; see: gitquorum manual run/deploy#behind-a-proxy"
     return [
         Check("proxy", "problem", f"{url} refuses an upload of 2 MiB", fix)
         for url in sorted(filter(None, urls))

@@ -183,6 +183,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}: the event loop of {{ $labels.node }} is {{ $value | humanizePercentage }} busy; more cores will not help"
           runbook: docs/run/monitoring.md#loopbusy
+          help: gitquorum manual run/monitoring#loopbusy
 
       # A repair takes minutes.
       - alert: Alarm
