@@ -83,7 +83,7 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
     title = f"{action.title()} {name}"
     opens = departure.removing or bool(successor)
     forms.confirm(
-        req, fields, title, message, opens=opens, template="departure.html", details=details
+        req, fields, title, message, opens=opens, template="offboarding.html", details=details
     )
     return departure
 
