@@ -23,6 +23,7 @@ from node.backup.prune import Pruned, prune_backups
 from node.backup.report import Report
 from node.backup.restore import restoring
 from node.backup.retention import Keep
+from node.backup.secrets import destination_with, secrets_of, storable
 from node.backup.source import Source
 from node.backup.stores.encryption import new_secret, secret_in
 from node.backup.verify import Damage, ListedBackup, Verified, gaps_of, verify_backups
@@ -46,6 +47,7 @@ __all__ = [
     "Summary",
     "Verified",
     "check_destination",
+    "destination_with",
     "file_of",
     "gaps_of",
     "is_encrypted",
@@ -60,6 +62,8 @@ __all__ = [
     "restoring",
     "saved_keys",
     "secret_in",
+    "secrets_of",
+    "storable",
     "verify_backups",
     "writing",
 ]

@@ -7,11 +7,11 @@ from node.backup import (
     BackupOutcome,
     Destination,
     Keep,
+    destination_with,
     make_backup,
     probe_destination,
     verify_backups,
 )
-from node.backup.secrets import destination_with
 from node.client import trust
 from node.client.errors import CommandError, Exit
 from node.client.progress import Silent

@@ -18,8 +18,7 @@ import typer
 
 from node.answers.backups import ScheduledBackup
 from node.answers.nodes import Health
-from node.backup import Destination, check_destination
-from node.backup.secrets import secrets_of, storable
+from node.backup import Destination, check_destination, secrets_of, storable
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, first_alive, get
