@@ -155,6 +155,7 @@ def test_pygithub_uses_every_endpoint(ssh, unused, tmp_path):
         ]
         assert repo.get_git_tag(tag.sha).object.sha == commit.sha
         assert [(each.name, each.commit.sha) for each in repo.get_tags()] == [("v1", commit.sha)]
+        assert list(repo.get_pulls()) == []
         assert [(each.name, each.protected) for each in repo.get_branches()] == [
             ("bot/1", False),
             ("main", True),
