@@ -156,7 +156,7 @@ class FakeOwners:
         return []
 
 
-class FakeDepartures:
+class FakeOffboarding:
     async def page(self, *_):
         return EffectPage(
             "user", [Effect("stops", "token", "bob", "laptop", "the token laptop")], None
@@ -204,9 +204,9 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
-    departures = FakeDepartures()
+    offboarding = FakeOffboarding()
 
-    async def of(self, credentials):
+    async def of(self, credentials, client):
         return dict.fromkeys(credentials, LastUse())
 
     async def exists(self, name):
@@ -258,7 +258,13 @@ class FakeService:
         return Edited(await self.edit(by, patch))
 
     async def page(
-        self, since: int, limit: int, consistency: Consistency, at_least: int = 0, period=None
+        self,
+        since: int,
+        limit: int,
+        consistency: Consistency,
+        at_least: int = 0,
+        period=None,
+        client="",
     ) -> AccessLogPage:
         self._called(f"access log {consistency.value}")
         found = [each for each in self.access_changes if each.version > since]
