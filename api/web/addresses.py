@@ -97,7 +97,7 @@ ADDRESSES = (
     _site("/-/admin/log", FULL_TOKEN, log.show),
     _site("/-/cluster", EVERYBODY, cluster.show),
     # A browser does not ask for HTML when it loads an image.
-    Address(re.compile("/-/help(?:/(?P<name>.*))?"), EVERYBODY, manual.show, for_programs=True),
+    Address(re.compile("/-/help(?:/(?P<file>.*))?"), EVERYBODY, manual.show, for_programs=True),
     _site("/-/push/(?P<txn>[^/]+)", ANYBODY, pushes.one),
     _site("/(?P<owner>[^/]+)/?", VISITOR, repositories.index),
     _of("/?", FETCH, contents.front),

@@ -14,7 +14,7 @@ QUERY_LENGTH_MAX = 100
 
 
 async def show(req: PageRequest) -> Page | Response:
-    name = req.parts.get("name") or manual.CONTENTS
+    name = req.parts.get("file") or manual.CONTENTS
     file = manual.files().get(name)
     if file is None:
         raise NotFound
