@@ -151,7 +151,7 @@ def test_a_webhook_can_be_added_used_and_removed(people: People, tmp_path: Path)
         60,
         "the reason is known",
     )
-    row = r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ s: the connection to"
+    row = r"ci +http\S+ +bob/\* +bob +1 waiting for \d+ seconds?: the connection to"
     wait(
         lambda: re.search(row, people.types("bob", "hook list").out),
         60,
