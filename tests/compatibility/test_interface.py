@@ -23,6 +23,11 @@ OBSOLETE_EVENTS = {
     "git refused a plain pack",
 }
 """Log events that were removed together with the steps whose failures they reported."""
+UNCOUNTED_PULL_REQUESTS = (
+    "gitquorum repo import --all $URL/alice copies --jobs 2 --json"
+    " => $.left_behind.pull_requests.uncounted_in[]: string"
+)
+"""This list still exists. It is now empty for a gitquorum source, which lists its pull requests."""
 
 
 def declared_by(release, kind):
@@ -104,7 +109,7 @@ def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
 
 def assert_unchanged(release, nodes_python=""):
     need("ssh-keygen", "git-lfs")
-    earlier = interface.recorded(release, "observed")
+    earlier = interface.recorded(release, "observed") - {UNCOUNTED_PULL_REQUESTS}
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.
