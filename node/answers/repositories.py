@@ -165,6 +165,7 @@ class Replicas(TypedDict):
         "size": 123456,
         "done_bytes": 0,
         "large_files": 3,
+        "sweep_days": 14,
         "can_keep_orphans": True,
         "large_files_deleted": 1,
     }
