@@ -298,7 +298,9 @@ class Delivery:
                 return
             moved = await past.movement(outbox.end, moved.end, deleted_at, outbox.patterns)
         if not outbox.events:
-            raise ReadUnavailable("too many webhook events are waiting on this node")
+            raise ReadUnavailable(
+                f"this node has reached its limit of {WAITING_EVENTS_MAX:,} waiting webhook events"
+            )
 
     def _has_room(self, outbox: Outbox, moved: Movement) -> bool:
         added = sum(ref not in outbox.events for ref in moved.refs)

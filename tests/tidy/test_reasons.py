@@ -23,6 +23,7 @@ ADAPTERS = {
         "node/storage/journal/errors.py node/command/local/docker.py "
         "api/github/graphql/execution.py"
     ),
+    "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
     "sentences that releases send or store without a code": (
         "node/client/push_report.py node/backup/protection.py broker/http_peer.py "
         "node/protocol/model/released_text.py"

@@ -50,6 +50,7 @@ EXCEPTIONS = {
     "the age of this machine's backup, which only raises a warning": (
         "node/command/backup/machine.py node/command/schedule/timer.py"
     ),
+    "the order of two clusters' takeovers, which share no clock": "node/backup/succession.py",
     "this machine's time zone": "node/command/schedule/options.py",
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }
