@@ -332,8 +332,9 @@ class _Forwarded:
             (name.encode(), value.encode("latin-1")) for name, value in answer.headers.items()
         ]
 
-    async def iter_any(self):
-        yield self._body
+    async def iter_chunks(self):
+        if self._body:
+            yield self._body, True
 
     async def __aenter__(self):
         return self
