@@ -328,6 +328,9 @@ class RestoreRun:
             )
         if order.only and not (self._is_whole and rights.continues):
             report.rights = report.rights or "accounts and grants are not restored with --only"
+        elif report.has_outage and rights.is_new and not self._any_backup:
+            # The operator may still turn to a later backup, in which some tokens are revoked.
+            report.rights = "accounts and grants are not restored yet: run the command again"
         else:
             other = rebuild.other()
             report.rights = rights.restore(rebuild.own.keys(), other)
