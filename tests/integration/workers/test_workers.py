@@ -100,7 +100,8 @@ async def test_twenty_one_concurrent_readers_are_all_served(
     crowd = asyncio.gather(
         *(workers.run(replace(job, version=number), f"reader-{number}") for number in range(21))
     )
-    await until(lambda: workers.lanes.load.waiting == 19 or crowd.done(), every_s=0.01)
+    # Two readers get the slots, and one the reserve.
+    await until(lambda: workers.lanes.load.waiting == 18 or crowd.done(), every_s=0.01)
     (tmp_path / "hold").unlink()
     assert {made.status for made in await crowd} == {200}
 
