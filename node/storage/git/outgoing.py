@@ -140,7 +140,7 @@ class DiskOutgoing:
         self, register: Register, remote: Remote, writes: Sequence[RefWrite], git_dir: Path
     ) -> Mapping[str, str]:
         """git takes even a full name for an abbreviation, so ``refs/heads/main`` also matches a tag
-        of that name at the target. Only a pattern is exact, and it needs refs in ``git_dir``."""
+        of that name at the target. Over HTTP, its push then fails, even with a pattern."""
         git = self._git
         try:
             proxy = proxy_address(remote.url)

@@ -198,16 +198,17 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert len((await register(there)).refs) == 2
 
 
-async def test_a_tag_that_is_named_like_a_branch_does_not_stop_it(tmp_path, capsys, monkeypatch):
+async def test_a_branch_fails_visibly_if_a_tag_has_its_full_name(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         first = await both.here.commit("acme/web", {"a": "1"})
         git("tag", "refs/heads/main", first, cwd=both.here.client("acme/web"))
         await both.here.push("acme/web")
         await both.add()
-        second = await both.here.commit("acme/web", {"a": "2"})
         await both.reaches("current")
+        await both.here.commit("acme/web", {"a": "2"})
+        await both.reaches("failing")
         theirs = {ref: each.oid for ref, each in (await register(both.there)).refs.items()}
-        assert theirs == {"refs/heads/main": second, "refs/tags/refs/heads/main": first}
+        assert theirs == {"refs/heads/main": first, "refs/tags/refs/heads/main": first}
 
 
 async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, monkeypatch):
