@@ -61,4 +61,4 @@ def test_doctor_says_so_if_no_node_is_left_to_rejoin_from():
         }
     (found,) = one_cluster(statuses)
     assert found.state == "problem"
-    assert "All data is lost" in found.fix
+    assert "run/recovery#all-data-is-lost" in found.fix

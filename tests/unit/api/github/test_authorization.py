@@ -36,7 +36,7 @@ ROWS = (
         "GET",
         (
             "~ ~/contents ~/contents/{path} ~/readme ~/readme/{path} ~/branches "
-            "~/branches/{ref} ~/tags"
+            "~/branches/{ref} ~/tags ~/pulls"
         ),
     ),
     (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),
