@@ -57,7 +57,9 @@ def jaeger(monkeypatch: pytest.MonkeyPatch) -> Iterator[Receiver]:
 async def sending(
     url: str, share: float = 0.0, journal: MemoryJournal | None = None
 ) -> AsyncIterator[Traces]:
-    config = SimpleNamespace(otlp_url=url, trace_share=share, cluster="test", me=A)
+    config = SimpleNamespace(
+        withholds=lambda _: False, otlp_url=url, trace_share=share, cluster="test", me=A
+    )
     made = Traces(
         SimpleNamespace(config=config, entropy=SeededEntropy("traces")), journal or MemoryJournal(A)
     )
