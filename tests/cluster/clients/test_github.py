@@ -49,6 +49,7 @@ MODELS = {
     "GET ~/branches": "ShortBranch",
     "GET ~/branches/.*": "BranchWithProtection",
     "GET ~/tags": "Tag",
+    "GET ~/pulls": "PullRequestSimple",
     ".* ~/(commits|merges).*": "Commit",
     "GET ~/compare/.*": "CommitComparison",
     "POST ~/git/blobs": "ShortBlob",
