@@ -33,6 +33,7 @@ OVERTAKE_S = 2.0
 """How often the default branch may overtake a transfer for other refs."""
 OVERTAKE_PAUSE_S = 30.0
 """The pause after that has failed because of the whole target, or of this node."""
+_IMPLIED_PREFIXES = ("refs/", "refs/tags/", "refs/heads/")
 
 Errors = dict[RefWrite, MirrorFailed]
 T = TypeVar("T")
@@ -303,7 +304,7 @@ class Writer:
         )
 
     async def _push(self, writes: Sequence[RefWrite]) -> Errors:
-        if ambiguous := self._ambiguous_deletions(writes):
+        if ambiguous := self._ambiguous(writes):
             others = [each for each in writes if each not in ambiguous]
             return ambiguous | (await self._push(others) if others else {})
         self._check()
@@ -318,18 +319,27 @@ class Writer:
             if each.ref in refused
         }
 
-    def _ambiguous_deletions(self, writes: Sequence[RefWrite]) -> Errors:
-        """git takes the name in a deletion for an abbreviation, and gives up if two refs match."""
+    def _ambiguous(self, writes: Sequence[RefWrite]) -> Errors:
         return {
-            each: MirrorFailed(
-                Cause.TARGET_UNSUITABLE,
-                f"git cannot delete it while the target also has {prefix}{each.ref}: "
-                "delete one of the two there",
-            )
+            each: MirrorFailed(Cause.TARGET_UNSUITABLE, reason)
             for each in writes
-            for prefix in ("refs/", "refs/tags/", "refs/heads/")
-            if each.new == ZERO_OID and prefix + each.ref in self._their_refs
+            if (reason := self._ambiguity(each))
         }
+
+    def _ambiguity(self, write: RefWrite) -> str | None:
+        """git takes even a full name for an abbreviation, so a tag named ``refs/heads/main`` at the
+        target keeps it from writing that branch. The mirror does not create such a ref."""
+        register = self._register
+        for prefix in _IMPLIED_PREFIXES:
+            if prefix + write.ref in self._their_refs:
+                return (
+                    f"the target also has {prefix}{write.ref}, which git takes for it: delete that"
+                )
+            if write.lease == ZERO_OID and write.ref.startswith(f"{prefix}refs/"):
+                other = write.ref.removeprefix(prefix)
+                if other == register.head or other in register.refs or other in self._their_refs:
+                    return f"git would take it for {other} at the target: rename it"
+        return None
 
     async def _check_target(self, error: MirrorFailed) -> None:
         """Raises if an error concerns the whole target. It concerns only what was sent if the

@@ -1,14 +1,12 @@
 """Runs git for push mirrors: finds what an update needs, and pushes it.
 
-git runs in a git directory of its own with the repository's objects, so it sees none of the
+git runs in an empty git directory with the repository's objects, so it sees none of the
 repository's refs, hooks or configuration. The token is in its environment, and never among its
 arguments.
 """
 
 import os
 import re
-import secrets
-import shutil
 from bisect import bisect_right
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from pathlib import Path
@@ -27,7 +25,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.process import Git, Spawned, pack_bytes_in
 from node.storage.git.read import lfs_pointers
 from node.storage.git.read.upload_pack import NICE
-from node.storage.git.receive.index_pack import objects_of, remove
+from node.storage.git.receive.index_pack import objects_of
 from node.storage.git.repositories import Repositories
 
 SILENCE_S = 600
@@ -130,17 +128,6 @@ class DiskOutgoing:
     async def push(
         self, register: Register, remote: Remote, writes: Sequence[RefWrite]
     ) -> Mapping[str, str]:
-        git_dir = self._quarantine / f".bench-{secrets.token_hex(8)}"
-        try:
-            return await self._push(register, remote, writes, git_dir)
-        finally:
-            await self._git.threads.finish(remove, git_dir)
-
-    async def _push(
-        self, register: Register, remote: Remote, writes: Sequence[RefWrite], git_dir: Path
-    ) -> Mapping[str, str]:
-        """git takes even a full name for an abbreviation, so ``refs/heads/main`` also matches a tag
-        of that name at the target. Over HTTP, its push then fails, even with a pattern."""
         git = self._git
         try:
             proxy = proxy_address(remote.url)
@@ -149,18 +136,12 @@ class DiskOutgoing:
         header = f"Authorization: {authorization(remote.token, remote.user)}"
         settings = _SETTINGS | {"http.extraHeader": header, "http.proxy": proxy}
         extra = {ours: os.environ[name] for name, ours in _CERTIFICATES.items() if os.getenv(name)}
-        extra["GIT_DIR"] = str(git_dir)
-        # Each ref gets the first lease that matches it, so longer names come first.
-        leased = sorted(writes, key=lambda each: -len(each.ref))
+        extra["GIT_DIR"] = git.empty_git_dir(register.object_format)
         command = ["push", "--porcelain", "--no-verify"]
-        command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in leased)
-        command += ("--", remote.url, "refs/*:refs/*")
-        command += (f":{each.ref}" for each in writes if each.new == ZERO_OID)
+        command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
+        command += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
 
         def spawn() -> Spawned:
-            shutil.copytree(git.empty_git_dir(register.object_format), git_dir)
-            lines = (f"{each.new} {each.ref}\n" for each in writes if each.new != ZERO_OID)
-            (git_dir / "packed-refs").write_bytes(os.fsencode("".join(lines)))
             folder = self._find(register.name)
             spawned = git.spawn(
                 command,

@@ -198,17 +198,18 @@ async def test_each_state_is_named_with_a_cure_that_works(tmp_path, capsys, monk
         assert len((await register(there)).refs) == 2
 
 
-async def test_a_branch_fails_visibly_if_a_tag_has_its_full_name(tmp_path, capsys, monkeypatch):
+async def test_a_tag_with_the_full_name_of_a_branch_does_not_stop_it(tmp_path, capsys, monkeypatch):
     async with pair(tmp_path, capsys, monkeypatch) as both:
         first = await both.here.commit("acme/web", {"a": "1"})
         git("tag", "refs/heads/main", first, cwd=both.here.client("acme/web"))
         await both.here.push("acme/web")
-        await both.add()
-        await both.reaches("current")
-        await both.here.commit("acme/web", {"a": "2"})
-        await both.reaches("failing")
-        theirs = {ref: each.oid for ref, each in (await register(both.there)).refs.items()}
-        assert theirs == {"refs/heads/main": first, "refs/tags/refs/heads/main": first}
+        said = await both.add(code=1)
+        assert "git would take it for refs/heads/main" in said.err
+        second = await both.here.commit("acme/web", {"a": "2"})
+        async with asyncio.timeout(30):
+            while (theirs := await register(both.there)).refs[theirs.head].oid != second:  # noqa: ASYNC110
+                await asyncio.sleep(0.05)
+        assert list(theirs.refs) == ["refs/heads/main"]
 
 
 async def test_patterns_that_match_nothing_cause_a_warning(tmp_path, capsys, monkeypatch):

@@ -154,9 +154,10 @@ async def test_a_deletion_that_git_finds_ambiguous_names_the_other_ref_and_waits
     mirror = Mirrored()
     theirs = mirror.host.theirs
     namesake = f"refs/tags/{TOPIC}"
-    theirs[namesake] = mirror.commit(TOPIC)
+    mirror.commit(TOPIC)
     mirror.commit("refs/heads/other")
     await mirror.run(3)
+    theirs[namesake] = theirs[TOPIC]
     mirror.put(TOPIC, None)
     mirror.put("refs/heads/other", None)
     await mirror.run(3)
