@@ -51,9 +51,9 @@ def storable(destination: Destination, level: int) -> Destination:
     refusal = Feature.BUCKET_ACCESS.refusal("a schedule with --s3-role or --s3-virtual-host", level)
     if not refusal:
         return destination
-    if destination.credentials.role_region or (destination.virtual_host and destination.endpoint):
+    if destination.credentials.role_region or destination.virtual_host:
         raise CommandError(refusal, Exit.USAGE)
-    return replace(destination, virtual_host=False, ca="")
+    return replace(destination, ca="")
 
 
 def _permanent_keys(source: CredentialSource) -> tuple[str, str]:

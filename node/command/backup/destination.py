@@ -52,7 +52,7 @@ def destination_of(text: str, store: StoreOptions) -> Destination:
         region=_region(store),
         credentials=_credentials(store),
         options=store.arguments,
-        virtual_host=store.s3_virtual_host or not endpoint,
+        virtual_host=store.s3_virtual_host,
         ca="" if endpoint and endpoint.startswith("http:") else _private_ca(),
     )
 

@@ -121,6 +121,13 @@ def test_a_schedule_carries_a_private_ca_from_level_7(server, trial, tmp_path):
         assert "for a private CA" in trial(secrets[6])
 
 
+def test_amazon_is_addressed_by_path_as_in_earlier_releases(server, monkeypatch):
+    monkeypatch.delenv("AWS_ENDPOINT_URL_S3")
+    destination = destination_of(URL, StoreOptions(no_encryption=True))
+    assert not destination.endpoint
+    assert not destination.virtual_host
+
+
 @pytest.mark.parametrize("option", ["s3_role", "s3_virtual_host"])
 def test_an_option_that_older_nodes_would_ignore_needs_level_7(server, option):
     with refused(Exit.USAGE, "needs cluster level 7"):
