@@ -35,7 +35,8 @@ def backup(aged: AgedCluster) -> Figures:
 
 
 def audit(aged: AgedCluster) -> Figures:
-    return command(aged.lab, "audit", f"--since={aged.last_week:%FT%T}", shows="token job-1-0")
+    since = f"--since={aged.last_week:%FT%T}"
+    return command(aged.lab, "audit", "--quick", since, shows="token job-1-0")
 
 
 def access_log(aged: AgedCluster) -> Figures:

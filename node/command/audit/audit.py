@@ -59,15 +59,19 @@ from node.storage.threads import Threads
 
 PAGE = 256
 """How many changes are batched together, so that one git process reads all their access records."""
+LONG_HISTORY = 10_000
+"""From this many changes on, an audit takes long enough to suggest ``--quick``."""
 WRITE_OUT_S = 10.0
 """How long the audit waits for a running node to write its newest records to git's files."""
 
 
 @dataclass(frozen=True, slots=True)
 class AuditFilter:
-    """Selects the changes to show. All changes of the period are verified, shown or not."""
+    """Selects the changes to show. The others are verified too."""
 
     period: Period = ALWAYS
+    quick: bool = False
+    """Whether the changes outside the period are left unread."""
     account: str = ""
     """Selects the changes made by this account or to this account."""
     accounts: tuple[str, ...] = ()
@@ -100,6 +104,10 @@ def audit(
     until: Annotated[
         datetime | None, typer.Option(help="Only changes before this time (UTC).")
     ] = None,
+    quick: Annotated[
+        bool,
+        typer.Option("--quick", help="Read and verify only the time of --since and --until."),
+    ] = False,
     account: Annotated[
         str | None, typer.Option(help="Only changes made by or to this account.", metavar="NAME")
     ] = None,
@@ -125,8 +133,11 @@ def audit(
     """Show who wrote what, when and from which node, and check the signatures of every change."""
     if as_csv and output.as_json:
         raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
+    if quick and not (since or until):
+        raise CommandError("--quick needs --since or --until", Exit.USAGE)
     wanted = AuditFilter(
         Period.of(since, until),
+        quick=quick,
         account=owner_name(account) if account else "",
         repository=repository_key(repo) if repo else "",
     )
@@ -184,7 +195,11 @@ def write(
 ) -> int:
     """Writes the audit, and returns the number of entries that failed verification."""
     rights = Rights()
-    history = History(journal, wanted.period)
+    history = History(journal, wanted.period if wanted.quick else ALWAYS)
+    if history.period != wanted.period and history.total >= LONG_HISTORY:
+        Output().progress(
+            f"verifying all {history.total:,} changes; to skip other times, add --quick"
+        )
     unreadable = _read_access(history, proofs, rights, read)
     replays_rights = history.covers(ACCESS_REPOSITORY.key)
     coverage = Coverage(history.total, history.total - history.selected)

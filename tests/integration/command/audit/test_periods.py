@@ -63,9 +63,9 @@ def recorded():
 
 @pytest.fixture
 def audited(recorded, tmp_path, capsys, monkeypatch):
-    def result(since=None, until=None):
+    def result(since=None, until=None, quick=True):
         period = Period.of(since and day(since), until and day(until))
-        run(recorded, tmp_path, Json(), period=period)
+        run(recorded, tmp_path, Json(), period=period, quick=quick)
         return json.loads(capsys.readouterr().out)
 
     monkeypatch.setattr(inspection, "PAGE", 3)
@@ -97,6 +97,14 @@ def test_only_the_period_is_read_but_all_rights_are_shown(audited):
     assert whole["verified"]["changes"] == 41
     assert part["accounts"] == whole["accounts"]
     assert part["tokens"] == [{**each, "made": None, "age_days": None} for each in whole["tokens"]]
+
+
+def test_without_quick_a_period_only_selects_what_is_shown(audited, tmp_path):
+    part = audited(20, 22, quick=False)
+    assert whats(part) == ["u20", "u21"]
+    assert part["tokens"] == audited()["tokens"]
+    edit(tmp_path, "DELETE FROM history WHERE version = 10")
+    assert audited(20, 22, quick=False)["verified"]["failed"]
 
 
 def test_a_change_that_is_out_of_order_is_found(audited):

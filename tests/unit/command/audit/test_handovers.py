@@ -128,7 +128,7 @@ def test_an_audit_of_a_period_verifies_the_handovers_before_it(
     ]
     asyncio.run(keep(entries, tmp_path))
     monkeypatch.setattr(period, "NEIGHBORS", 1)
-    flaws = run(recorded, tmp_path, Json(), period=Period(since_ms=2**45))
+    flaws = run(recorded, tmp_path, Json(), period=Period(since_ms=2**45), quick=True)
     assert bool(flaws) == is_forged
     assert ("all of its history" in capsys.readouterr().err) == is_forged
 
@@ -164,5 +164,5 @@ def test_the_audit_reports_a_list_entry_that_it_cannot_read(
         for oid, tag in tags_by_blob(entry.change).items():
             if tag.startswith(ENTRY_PREFIX):
                 monkeypatch.delitem(recorded.blobs, oid, raising=False)
-    assert run(recorded, tmp_path, Json(), period=Period(since_ms=since_ms))
+    assert run(recorded, tmp_path, Json(), period=Period(since_ms=since_ms), quick=True)
     assert f"the record {ENTRY_PREFIX}" in capsys.readouterr().out
