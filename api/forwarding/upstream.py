@@ -15,6 +15,7 @@ sends it.
 
 import asyncio
 import ssl
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Mapping, Sequence
 from contextlib import aclosing, asynccontextmanager, suppress
 from dataclasses import dataclass
@@ -43,7 +44,8 @@ The value is ``read`` or ``write``, or ``declined`` in the voter's response."""
 CONNECT_S = 2.0
 IDLE_S = 12.0
 SILENT_S = 5.0
-"""An accepted request is abandoned after its voter has appeared to be down for this long."""
+"""An accepted request is abandoned after its voter has appeared to be down for this long, and
+has moved no request's data meanwhile."""
 LOST_S = 15.0
 """A request that cannot be repeated is abandoned after TCP has had no answer for this long."""
 STALL_S = 3600.0
@@ -111,6 +113,8 @@ class Upstream:
         self._dialer = dialer or Dialer()
         self._sessions: dict[bool, aiohttp.ClientSession] = {}
         """The client sessions, keyed by whether they open a new connection for every request."""
+        self._progress: Counter[NodeId] = Counter()
+        """Grows whenever data moves to or from a voter."""
 
     async def close(self) -> None:
         for session in list(self._sessions.values()):
@@ -158,7 +162,7 @@ class Upstream:
 
     async def _attempts(self, request: Outgoing) -> AsyncGenerator["_Attempt", None]:
         for node in request.stand_ins:
-            yield _Attempt(self.routing, self._dialer, node, request, offer=True)
+            yield self._attempt(node, request, offer=True)
 
         last = request.node
         if last is None and not request.stand_ins:
@@ -166,7 +170,7 @@ class Upstream:
                 voters = self.routing.voters(request.repository, write=request.write)
                 async with aclosing(voters):
                     async for node in voters:
-                        attempt = _Attempt(self.routing, self._dialer, node, request, offer=True)
+                        attempt = self._attempt(node, request, offer=True)
                         yield attempt
                         if last is None and attempt.declined:
                             last = node
@@ -174,7 +178,10 @@ class Upstream:
                 if last is None:
                     raise
         if last is not None:
-            yield _Attempt(self.routing, self._dialer, last, request, offer=False)
+            yield self._attempt(last, request, offer=False)
+
+    def _attempt(self, node: NodeId, request: Outgoing, *, offer: bool) -> "_Attempt":
+        return _Attempt(self.routing, self._dialer, self._progress, node, request, offer=offer)
 
     def accept(self, scope: Scope) -> tuple[RoutedRequest, TxnId, bytes]:
         """Returns the state, transaction ID and context of a request.
@@ -239,7 +246,14 @@ class _Attempt:
     """One request to one voter."""
 
     def __init__(
-        self, routing: NodeRouting, dialer: Dialer, node: NodeId, request: Outgoing, *, offer: bool
+        self,
+        routing: NodeRouting,
+        dialer: Dialer,
+        progress: Counter[NodeId],
+        node: NodeId,
+        request: Outgoing,
+        *,
+        offer: bool,
     ) -> None:
         self.accepted = False
         """Whether the voter has asked for the body, or has answered."""
@@ -252,7 +266,8 @@ class _Attempt:
         self._request = request
         self._url = URL(routing.url(node))
         self._dialer = dialer
-        self._watch = ConnectionWatch(dialer.first_s)
+        self._progress = progress
+        self._watch = ConnectionWatch(dialer.first_s, on_progress=lambda: progress.update([node]))
         if self.acts_at_once:
             self._watch = ConnectionWatch(LOST_S, LOST_S)
         self.renew()
@@ -317,6 +332,14 @@ class _Attempt:
     def acts_at_once(self) -> bool:
         return self._request.method == "POST" and self._request.body is None
 
+    async def _standstill(self) -> None:
+        """An overloaded voter may miss its heartbeats while it still serves transfers. Every
+        request counts, because this one may be waiting for its own client."""
+        seen = None
+        while seen != self._progress[self.node]:
+            seen = self._progress[self.node]
+            await self._routing.silence(self.node, SILENT_S)
+
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
         """Raises ``TimeoutError`` when the voter's heartbeats stop.
@@ -325,10 +348,10 @@ class _Attempt:
         async def watch() -> None:
             await self._routing.silence(self.node, 0)
             if self.accepted or self.acts_at_once:
-                await self._routing.silence(self.node, SILENT_S)
+                await self._standstill()
                 # If the other voters are silent too, this node's link may be down for a moment.
                 while await self._routing.outlast(self._request.repository):
-                    await self._routing.silence(self.node, SILENT_S)
+                    await self._standstill()
             deadline.reschedule(0)
 
         async with asyncio.timeout(None) as deadline:

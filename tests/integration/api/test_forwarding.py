@@ -288,6 +288,35 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
     assert (await call(site, "GET", f"/repos/{WEB}")).status == 503, "silence is not absence"
 
 
+async def test_a_voter_without_heartbeats_is_abandoned_only_when_its_data_stops(site, monkeypatch):
+    started = asyncio.Event()
+    periods = []
+    sent = []
+
+    async def silence(_, seconds):
+        await started.wait()
+        await asyncio.sleep(seconds and 0.3)
+        periods.append(seconds)
+
+    async def send_and_freeze(app, scope, receive, send):
+        headers = [(upstream.SIGNATURE_HEADER.encode(), b"")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        while len(periods) < 3:
+            sent.append(bytes(8192))
+            await send({"type": "http.response.body", "body": sent[-1], "more_body": True})
+            await asyncio.sleep(0.01)
+            if len(sent) > 5:
+                started.set()
+        await asyncio.Future()
+
+    site.faults[site.voters[0]] = send_and_freeze
+    monkeypatch.setattr("node.common.connection_watch.CHECK_S", 0.01)
+    monkeypatch.setattr(site.cluster[site.outsider].service.routing, "silence", silence)
+    answer = await call(site, "GET", f"/{WEB}/raw/main/README.md")
+    assert len(periods) > 3
+    assert answer.body == b"".join(sent)
+
+
 def cut_off(site, node):
     """Disconnects the node from the other voters, but not from the forwarding node."""
     site.cluster.network.cut |= {frozenset((node, other)) for other in site.voters if other != node}
