@@ -59,6 +59,7 @@ class Gitea:
         user = "nobody" if os.getuid() == 0 else ""
         for path in (folder, *folder.iterdir()) if user else ():
             shutil.chown(path, user)
+        program = os.path.abspath(shutil.which(program) or program)  # it runs in another folder
         self._command = [program, "--work-path", str(folder), "--config", str(ini)]
         self._options: dict[str, Any] = {
             "user": user or None,
