@@ -11,8 +11,9 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-THREADS_MAX = min(os.cpu_count() or 1, 4)
-"""A part of each transfer needs the interpreter's lock, for which the node's loop competes too."""
+THREADS_MAX = min(max((os.cpu_count() or 1) - 1, 1), 4)
+"""One core is left for the node's loop. More than four threads would keep it from the interpreter's
+lock, which a part of each transfer needs."""
 
 INPUT_BYTES = 8 * 1024**2
 """The transfers that gather input divide this much memory, within the following two limits."""
