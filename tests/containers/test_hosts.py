@@ -13,7 +13,7 @@ from functools import partial
 import pytest
 
 from node import __version__
-from tests.containers.deploy_page import LAPTOP, PROJECT, Reader, as_user, blocks
+from tests.containers.deploy_page import LAPTOP, PROJECT, Block, Reader, as_user, blocks
 from tests.containers.engine import Engine
 from tests.containers.hosts import Host, booted
 from tests.support.cluster.deployed_hosts import (
@@ -72,7 +72,7 @@ def hosts(engine: Engine, systemd_image: str, sources: bytes) -> Iterator[dict[s
 def test_hosts_that_vote_through_rabbitmq_survive_a_kill_and_an_upgrade_under_load(
     hosts: dict[str, Host], sources: bytes
 ) -> None:
-    reader = set_up(hosts, "Set up with RabbitMQ")
+    reader = set_up(hosts, steps_with_rabbitmq())
     wait(
         lambda: both_voted_through_the_broker(hosts, push(hosts, "git1")),
         PATIENCE_S,
@@ -115,7 +115,7 @@ def test_hosts_that_vote_through_rabbitmq_survive_a_kill_and_an_upgrade_under_lo
 
 
 def test_hosts_without_a_broker_survive_a_kill(hosts: dict[str, Host]) -> None:
-    set_up(hosts, "Set up without a broker")
+    set_up(hosts, blocks("Set up without a broker"))
     assert {node["health"]["broker"]["name"] for node in status(hosts["git1"])["nodes"]} == {
         "direct"
     }
@@ -125,10 +125,16 @@ def test_hosts_without_a_broker_survive_a_kill(hosts: dict[str, Host]) -> None:
 # ---------------------------------------------------------------- set-up
 
 
-def set_up(hosts: dict[str, Host], heading: str) -> Reader:
-    """Follows the page's section up to the first push, and then the commands that the last
+def steps_with_rabbitmq() -> list[Block]:
+    """The section on RabbitMQ replaces the second step of the set-up without a broker."""
+    install, founding, *remaining = blocks("Set up without a broker")
+    assert "gitquorum setup --url" in founding.script
+    return [install, *blocks("Set up with RabbitMQ"), *remaining]
+
+
+def set_up(hosts: dict[str, Host], steps: list[Block]) -> Reader:
+    """Follows the page's steps up to the first push, and then the commands that the last
     ``setup`` has printed."""
-    steps = blocks(heading)
     reader = Reader(hosts)
     laptop = hosts[LAPTOP]
     commands = [command for step in steps for _ in step.machines for command in step.commands]
