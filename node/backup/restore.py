@@ -148,6 +148,8 @@ class RestoreRun:
         self._restore(order, backup, rights, skip=absent)
         trust_names = order.trust_names or rights.has_saved_names
         self._restore_only_copies(replace(order, trust_names=trust_names), wanted)
+        if self._any_backup and self._is_whole and backup.lineage:
+            self._finish_rights(replace(order, number=backup.lineage.restored), wanted)
 
         for number in resumed:
             self._list_omissions(replace(order, number=number))
@@ -242,6 +244,23 @@ class RestoreRun:
                         f"run: {command}"
                     )
 
+    def _finish_rights(self, order: Order, copies: Sequence[OnlyCopy]) -> None:
+        """A takeover and the cluster's own first backup may follow an interrupted restore. That
+        backup has the repositories that were restored by then, but not their rights."""
+        if order.number not in self._folder.numbers():
+            return
+        try:
+            backup, rights = self._open(order)
+        except CommandError as error:  # the operator has not asked for this backup
+            if not isinstance(error.__cause__, Damaged):
+                raise
+            return
+        was_interrupted = rights.is_new or any(each.number == order.number for each in copies)
+        if rights.continues and was_interrupted:
+            rebuild = self._rebuild(order, backup, rights, finish=None)
+            rebuild.find_own()
+            self._restore_rights(order, rebuild, rights)
+
     def write_back(self, order: Order, review: Review) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
         backup, rights = self._open(order)
@@ -332,13 +351,7 @@ class RestoreRun:
             # The operator may still turn to a later backup, in which some tokens are revoked.
             report.rights = "accounts and grants are not restored yet: run the command again"
         else:
-            other = rebuild.other()
-            report.rights = rights.restore(rebuild.own.keys(), other)
-            if rights.gets_records(other):
-                self._report_withheld(order.number, rights)
-            if rights.namesakes:
-                report.namesakes |= rights.namesakes
-                report.commands.append(Order(order.number, trust_names=True).command(self._folder))
+            self._restore_rights(order, rebuild, rights)
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
@@ -362,6 +375,16 @@ class RestoreRun:
                 f"{old} was renamed to {new} during the restore, "
                 "and the restored repositories have followed"
             )
+
+    def _restore_rights(self, order: Order, rebuild: Rebuild, rights: Rights) -> None:
+        report = self.report
+        other = rebuild.other()
+        report.rights = rights.restore(rebuild.own.keys(), other)
+        if rights.gets_records(other):
+            self._report_withheld(order.number, rights)
+        if rights.namesakes:
+            report.namesakes |= rights.namesakes
+            report.commands.append(Order(order.number, trust_names=True).command(self._folder))
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""

@@ -363,6 +363,31 @@ def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_p
         assert any("revoke them again" in line for line in output.said)
 
 
+@pytest.mark.parametrize("done", [1, 2])
+def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
+    node, server, tmp_path, done
+):
+    where = destination(server)
+    names = ("acme/app", WEB)
+    node.do("POST", "/repos", {"repo_id": "acme/app"})
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}})
+    node.do("PATCH", "/access", {name: {"grants": {"bob": "write"}} for name in names})
+    backup(node.url, where, None, Recorder())
+    restore_all = Rebuild.all
+
+    def interrupt(self, wanted):
+        restore_all(self, wanted[:done])
+        raise KeyboardInterrupt
+
+    with new_cluster(tmp_path) as new:
+        with patch.object(Rebuild, "all", interrupt), pytest.raises(KeyboardInterrupt):
+            restore(new.url, where, Recorder())
+        record_takeover(new.url)
+        backup(new.url, where, None, Recorder())
+        restore(new.url, where, Recorder())
+        assert [records(new.url)[name]["grants"] for name in names] == [{"bob": "write"}] * 2
+
+
 def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
     folder = tmp_path / "backups"
     backup(node.url, folder, None, Recorder())
