@@ -10,7 +10,7 @@ leave a stored phase that contradicts the refs. The commands read the phase from
 
 Nothing is stored below level 6, without access control, or by an earlier release. The source is
 then in the idempotency key of the repository's creation. ``unfinished_restore`` and
-``unfinished_run`` return an ``RemainingWork`` in either case.
+``unfinished_run`` return a ``RemainingWork`` in either case.
 """
 
 from dataclasses import dataclass

@@ -496,11 +496,12 @@ def next_steps(result: dict[str, Any], program: str) -> str:
     lines += [
         f"  {program} open              the web UI, in your browser",
         f"  {program} status            nodes, broker, and versions of repositories",
-        (
+    ]
+    if len(result["nodes"]) >= 3:
+        lines.append(
             f"  {program} kill {last}       pushes continue without it; restart it with: "
             f"{program} start {last}"
-        ),
-    ]
+        )
     if "link" in result:
         lines.append(
             f"  {program} link cut          separate the regions; undo it with: "
