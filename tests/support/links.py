@@ -17,8 +17,11 @@ from urllib.parse import urlencode, urljoin, urlsplit
 TIMEOUT_S = 60
 ALIKE_MAX = 2
 """How many links are followed among those that differ only in numbers and in a query's values."""
+MANUAL = "/-/help/"
+"""The manual's examples have the same host names as the tests' machines, but are not links."""
 
 _ABSOLUTE = re.compile(r"""(?:https?|ssh)://[\w@.:-]+[\w/.:@%?&=+~-]*""", re.ASCII)
+_LINKED = re.compile(r'(?:href|src)="(https?://[^"#\s]*)')
 _RELATIVE = re.compile(r'(?:href|src)="(/[^"#\s]*)')
 
 
@@ -59,7 +62,8 @@ def follow_links(url, repository, token, other_hosts=(), ca_file=None):
             statuses[link] = 0
             continue
         statuses[link] = answer.status
-        for found in (*_ABSOLUTE.findall(text), *_RELATIVE.findall(text)):
+        absolute = _LINKED if parts.path.startswith(MANUAL) else _ABSOLUTE
+        for found in (*absolute.findall(text), *_RELATIVE.findall(text)):
             due.append((urljoin(link, found), as_program if "/api/" in found else as_browser))
     return {"statuses": statuses, "hosts": sorted(hosts)}
 
