@@ -38,6 +38,7 @@ from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
 from node.storage.journal.levels import FORMATS
 from tests.compatibility import checkout
+from tests.compatibility.established import established
 from tests.compatibility.fixtures import LATEST, NODES, Installation
 from tests.compatibility.publisher import STEPS, Publisher, check_nodes
 from tests.support.cluster.harness import free_port_range
@@ -70,6 +71,8 @@ class Plan:
     Without it, a slow machine would write and check much more."""
     broker: str = "direct"
     grown: bool = False
+    history: int = 0
+    """If set, the cluster begins with this many changes, a push mirror and a backup schedule."""
 
 
 FULL = Plan(
@@ -170,6 +173,9 @@ class Load:
             lambda: not self.publishers or set(self.published("steps") - before) == set(STEPS),
             "every step is taken",
         )
+
+    def acknowledged(self):
+        return [(name, each) for name, each in list(self.pushes) if each.fate is Fate.ACKNOWLEDGED]
 
     def published(self, count):
         """Sums one of the publishers' counters."""
@@ -374,9 +380,7 @@ class RollingUpgrade:
             return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
 
     def check(self):
-        pushes = [
-            (name, each) for name, each in list(self.load.pushes) if each.fate is Fate.ACKNOWLEDGED
-        ]
+        pushes = self.load.acknowledged()
         for number in NODES:
             wait(
                 lambda at=number: self.cluster.local(at, "/health").get("history_whole"),
@@ -464,8 +468,17 @@ def upgrade_from(release, folder, plan):
         ]
         admin = api.cli("token", "create", "farm", "--user", "ada", "--may", "all").out.strip()
         client = Client(lambda: [node.url for node in cluster.nodes], admin)
+        mirrored = REPOSITORIES[0]
+        if plan.history:
+            installed = replace(api, python=old, token=admin)
+            check = stack.enter_context(established(cluster, installed, mirrored, plan.history))
         with optional_farm(client), Load(cluster, plan, publishers).running() as load:
-            yield from RollingUpgrade(cluster, load, old, plan).run()
+            for result in RollingUpgrade(cluster, load, old, plan).run():
+                if plan.history:
+                    check({each.new for name, each in load.acknowledged() if name == mirrored})
+                yield result
+        if plan.history:
+            gitquorum(NEW, home, "audit", "--repo", mirrored)
         gitquorum(NEW, home, "verify")
         errors = logged_errors(cluster)
         assert not errors, f"unexpected errors in the logs: {dict(errors)}"
@@ -488,6 +501,13 @@ def main():
         default=FULL.pause_s,
         help="seconds between one client's writes (%(default)s)",
     )
+    parser.add_argument(
+        "--history",
+        type=int,
+        default=0,
+        metavar="CHANGES",
+        help="begin with a long history, a push mirror and a backup schedule (needs 0.7.0)",
+    )
     options = parser.parse_args()
     release = Path(options.release).resolve()
     if not release.is_dir():
@@ -501,7 +521,13 @@ def main():
     for result in upgrade_from(
         release,
         folder,
-        replace(FULL, broker=options.broker, grown=options.grown, pause_s=options.pause),
+        replace(
+            FULL,
+            broker=options.broker,
+            grown=options.grown,
+            pause_s=options.pause,
+            history=options.history,
+        ),
     ):
         sys.stdout.write(json.dumps(result) + "\n")
         sys.stdout.flush()

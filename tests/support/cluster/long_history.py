@@ -14,7 +14,7 @@ import asyncio
 import shutil
 import sqlite3
 import time
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from functools import partial
 from itertools import islice
@@ -47,8 +47,11 @@ REPOSITORIES = tuple(RepoId(f"{OWNER}/app-{number}") for number in range(4))
 AT_ONCE = 500
 
 
-def age(cluster: Lab, changes: int, per_day: float = PER_DAY) -> None:
-    """Creates ``REPOSITORIES``, and restarts the cluster with about this many more changes."""
+def age(
+    cluster: Lab, changes: int, per_day: float = PER_DAY, start: Callable[[], object] | None = None
+) -> None:
+    """Creates ``REPOSITORIES``, and restarts the cluster with about this many more changes.
+    ``start`` can start it with another release."""
     made = request(cluster.node(1).url, "PATCH", "/access", body={OWNER: {"kind": "user"}})
     assert made.ok, made
     for name in REPOSITORIES:
@@ -61,7 +64,10 @@ def age(cluster: Lab, changes: int, per_day: float = PER_DAY) -> None:
     down(cluster.home, output)
     configs = [StoredConfig.from_file(node.config) for node in cluster.nodes]
     asyncio.run(add_history(configs, changes, per_day))
-    up(cluster.home, UpOptions(), output)
+    if start:
+        start()
+    else:
+        up(cluster.home, UpOptions(), output)
     cluster.wait_well()
 
 
