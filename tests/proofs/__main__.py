@@ -1,9 +1,9 @@
-"""Runs every proof that has not passed yet. Once all have run, writes the tables of
+"""Runs every proof that has not passed with this release, and writes the tables of
 docs/internals/verification.md.
 
-The output of each proof is kept in .proofs/VERSION, so a second call resumes an interrupted one,
-and repeats the failures. After a fix, name the proofs that it can affect. Exit code 0: every proof
-has passed.
+A second call resumes an interrupted one, also on another machine, and repeats the failures. The
+output of each proof is kept in .proofs/VERSION. After a fix, name the proofs that it can affect.
+Exit code 0: every proof has passed.
 """
 
 import argparse
@@ -17,7 +17,7 @@ from node import __version__
 from tests import ROOT
 from tests.compatibility import checkout
 from tests.proofs.claims import OLD_RELEASES, PROOFS, TABLES
-from tests.proofs.page import table
+from tests.proofs.page import rows_of, table
 from tests.proofs.runs import Results, run_all
 from tools.generated import filled
 
@@ -27,21 +27,19 @@ PAGE = ROOT / "docs/internals/verification.md"
 def main():
     options = _options()
     results = Results(ROOT / ".proofs" / __version__)
+    rows = rows_of(PROOFS.values(), results, PAGE.read_text())
     if options.list:
-        for proof in PROOFS.values():
-            if results.has_passed(proof):
-                state = "passed"
-            elif results.run_of(proof):
-                state = "FAILED"
-            else:
-                state = "not run"
-            sys.stdout.write(f"{proof.name:15} {state:8} {proof.minutes:4g} min  {proof.claim}\n")
+        for proof, row in rows.items():
+            state = row.release or row.result.strip("*").lower()
+            sys.stdout.write(f"{proof.name:15} {state:9} {proof.minutes:4g} min  {proof.claim}\n")
         return 0
-    for proof in PROOFS.values() if options.restart else ():
-        results.forget(proof)
     due = [PROOFS[name] for name in options.names] or [
-        each for each in PROOFS.values() if not results.has_passed(each)
+        proof for proof, row in rows.items() if options.restart or not row.is_proven
     ]
+    if options.restart:
+        for proof in PROOFS.values():
+            results.forget(proof)
+        _write(results, page="")
     for folder, commit in OLD_RELEASES.items():
         if any(folder in proof.command for proof in due):
             shutil.rmtree(ROOT / folder, ignore_errors=True)
@@ -52,37 +50,35 @@ def main():
         run_all(due, results, options.cores, _say)
     except KeyboardInterrupt:
         _say("interrupted; to resume, run: make proofs")
-    absent = [name for name, proof in PROOFS.items() if not results.run_of(proof)]
-    if absent:
-        _say(f"{PAGE.name} is unchanged, because these proofs have not run: {' '.join(absent)}")
-        return 1
+    _note_changed_source(results)
+    unproven = _write(results, PAGE.read_text())
+    passed = len(PROOFS) - len(unproven)
+    _say(f"wrote {PAGE.relative_to(ROOT)}: {passed} of {len(PROOFS)} proofs pass")
+    if unproven:
+        _say(f"not proven for {__version__}: {' '.join(unproven)}")
+    return int(bool(unproven))
+
+
+def _write(results, page):
+    """Writes the tables, and returns the names of the proofs that are still due."""
+    rows = rows_of(PROOFS.values(), results, page)
+    PAGE.write_text(filled(PAGE, {name: table(proofs, rows) for name, proofs in TABLES.items()}))
+    return [proof.name for proof, row in rows.items() if not row.is_proven]
+
+
+def _note_changed_source(results):
     changed_at = max(
         path.stat().st_mtime
         for package in checkout.PACKAGES
         for path in (ROOT / package).rglob("*.py")
     )
-    older = [name for name, proof in PROOFS.items() if results.began_at(proof) < changed_at]
+    finished = filter(results.run_of, PROOFS.values())
+    older = [proof.name for proof in finished if results.began_at(proof) < changed_at]
     if older:
         _say(
             "the source has changed since these proofs began; repeat those that it can affect: "
             f"{' '.join(older)}"
         )
-    unproven = []
-    PAGE.write_text(
-        filled(PAGE, {name: table(proofs, results, unproven) for name, proofs in TABLES.items()})
-    )
-    _say(
-        "\n".join(
-            [
-                (
-                    f"wrote {PAGE.relative_to(ROOT)}: "
-                    f"{len(PROOFS) - len(unproven)} of {len(PROOFS)} proofs pass"
-                ),
-                *unproven,
-            ]
-        )
-    )
-    return int(bool(unproven))
 
 
 def _options():

@@ -1,5 +1,5 @@
 """The claims, in the order of the page.
-The sizes are chosen so that all proofs take about three hours on two cores."""
+The sizes are chosen so that all proofs take under four hours on two cores."""
 
 from tests.proofs.proof import Proof
 
@@ -10,6 +10,7 @@ _SCHEDULES = (r"^(\d+) schedules from seed",)
 _WRITES = r"^acknowledged +(\d+)"
 _READS = r"^reads +(\d+)"
 _ALONE = "longruns.nemesis.standalone"
+_FARM = "GITQUORUM_TEST_FARM=1.2"
 
 PROTOCOL = [
     Proof(
@@ -41,9 +42,8 @@ PROTOCOL = [
         "Every interleaving is safe, within bounds",
         "simulation.exhaustive --seconds 2700 --workers 1",
         45,
-        "No violation. {} bounds were explored completely: {}. "
-        "The other {} reached a limited depth",
-        (r"^\| \S+ \| complete ", r"^\| (?P<name>\S+) \| complete ", r"^\| \S+ \| incomplete"),
+        "No violation. {} bounds were explored completely, and the other {} to a limited depth",
+        (r"^\| \S+ \| complete ", r"^\| \S+ \| incomplete"),
     ),
     Proof(
         "founding",
@@ -130,7 +130,8 @@ FAULTS = [
         "An imperfect network delays requests, and does not fail them",
         "make test-network",
         7,
-        "In {} cases, {} requests succeeded. The other {} met a long outage or an unready node",
+        "In {} cases, {} requests succeeded. "
+        "The other {} met a long outage, a lost voter or an unready node",
         (
             r"^in all: (\d+) cases passed",
             r"^in all: .* (\d+) requests succeeded",
@@ -200,7 +201,7 @@ FAULTS = [
     Proof(
         "mirrors",
         "Push mirrors lose nothing, and move no ref back",
-        "make test-mirrors",
+        f"make test-mirrors {_FARM}",
         12,
         "Gitea and a second cluster ended equal after {} pushes and {} kills, with all {} writes "
         "in order. All {} further cases ended as the manual says",
@@ -307,11 +308,20 @@ OPERATIONS = [
     Proof(
         "upgrade",
         "Rolling upgrades lose nothing",
-        "longruns.rolling_upgrade --pause 3",
-        11,
+        f'make test-upgrade ARGS="--pause 3 --history 20000" {_FARM}',
+        15,
         "All {} acknowledged pushes survived an upgrade from the previous release, a rollback "
-        "and kills",
+        "and kills. A mirror and a backup schedule worked after every stage",
         (r'^\{"stage".*?"acknowledged": (\d+)',),
+    ),
+    Proof(
+        "farm",
+        "A cluster keeps its pace under a build farm",
+        "make test-farm MINUTES=30",
+        33,
+        "No job failed while an operator worked. Then memory, descriptors and the time of a job "
+        "stayed flat",
+        cores=2,  # it compares times
     ),
     Proof(
         "hosts",
@@ -324,7 +334,7 @@ OPERATIONS = [
     Proof(
         "runbooks",
         "The worst runbooks work as printed",
-        "make test-slow TESTS=tests/containers/test_runbooks.py",
+        f"make test-slow TESTS=tests/containers/test_runbooks.py {_FARM}",
         8,
         "A dead machine, a lost majority and a total loss each ended with three copies and a push",
     ),
@@ -332,10 +342,9 @@ OPERATIONS = [
         "site-loss",
         "A backup in a bucket outlives the site",
         "make test-site-loss",
-        9,
-        "Another node finished a killed backup. New hosts restored everything from SeaweedFS, "
-        "with one secret",
-        cores=0.5,
+        14,
+        "Under a build farm, another node finished a killed backup. No link of a rehearsal led to "
+        "production. New hosts restored everything from SeaweedFS, with one secret",
     ),
     Proof(
         "accidents",
@@ -348,7 +357,7 @@ OPERATIONS = [
     Proof(
         "pods",
         "Planned steps on Kubernetes fail no push",
-        "make test-pods",
+        f"make test-pods {_FARM}",
         30,
         "With DNS caches of 30 and 60 s, none failed in a planned step, and none of {} was lost. "
         "Scheduled backups went on without the pod that had run them",
@@ -451,6 +460,14 @@ OPERATIONS = [
         1.5,
         "They did with SeaweedFS, and the stock `age` decrypted a backup's file",
         cores=0.5,
+    ),
+    Proof(
+        "ci",
+        "The manual's recipes for CI work",
+        "make test-slow TESTS=tests/cluster/clients/test_ci.py",
+        2,
+        "Buildbot let only a green commit reach `main`, with a node killed. "
+        "GoReleaser published a release",
     ),
     Proof(
         "octokit",

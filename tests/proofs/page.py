@@ -1,19 +1,46 @@
 """Turns the results of proofs into a table of the manual."""
 
+import re
+from typing import NamedTuple
 
-def table(proofs, results, unproven):
-    """Returns the table.
-    Adds a line to ``unproven`` for each proof that has failed, has not run, or lacks a figure."""
-    lines = ["| Claim | Command | Result |", "|---|---|---|"]
+from node import __version__
+
+_ROW = re.compile(r"^\| .+? \| `(.+?)` \| (.+) \| ([\d.]*) \|$", re.MULTILINE)
+
+
+class Row(NamedTuple):
+    result: str
+    release: str = ""
+    """The release with which the proof has passed."""
+
+    @property
+    def is_proven(self):
+        return self.release == __version__
+
+
+def rows_of(proofs, results, page):
+    """Returns each proof's row. One that has not run on this machine keeps its row in ``page``."""
+    shown = {command: Row(*rest) for command, *rest in _ROW.findall(page)}
+    return {
+        proof: _row_of(proof, results) or shown.get(proof.command, Row("**Not run**"))
+        for proof in proofs
+    }
+
+
+def _row_of(proof, results):
+    if not results.run_of(proof):
+        return None
+    if not results.has_passed(proof):
+        return Row("**Failed**")
+    try:
+        return Row(proof.result_of(results.log(proof).read_text(errors="replace")), __version__)
+    except (LookupError, FileNotFoundError):
+        return Row("**No result**")
+
+
+def table(proofs, rows):
+    lines = ["| Claim | Command | Result | Release |", "|---|---|---|---|"]
     for proof in proofs:
-        if results.has_passed(proof):
-            try:
-                result = proof.result_of(results.log(proof).read_text(errors="replace"))
-            except (LookupError, FileNotFoundError) as error:
-                result = "**No result**"
-                unproven.append(f"  {proof.name}: {error}")
-        else:
-            result = "**Failed**" if results.run_of(proof) else "**Not run**"
-            unproven.append(f"  {proof.name}: {result.strip('*').lower()}")
-        lines.append(f"| {proof.claim} | `{proof.command}` | {result} |")
+        row = rows[proof]
+        lines.append(f"| {proof.claim} | `{proof.command}` | {row.result} | {row.release} |")
     return "".join(f"{line}\n" for line in lines)

@@ -19,7 +19,7 @@ class Proof:
     """Each ``{}`` stands for one of the ``figures``."""
     figures: tuple[str, ...] = ()
     """Patterns for the output. A figure is the sum of the numbers that the pattern's group matches,
-    or without a group the number of matches. A group called ``name`` gives a list of names."""
+    or without a group the number of matches."""
     cores: float = 1
     """How much of the machine the proof needs. It is less than 1 if the proof mostly waits."""
 
@@ -39,7 +39,5 @@ def _figure(pattern, output):
     found = list(re.finditer(pattern, output, re.MULTILINE))
     if not found:
         raise LookupError(f"the output has nothing like {pattern}")
-    if "name" in found[0].groupdict():
-        return ", ".join(f"`{each['name']}`" for each in found)
     total = sum(int(each[1].replace(",", "")) if each.groups() else 1 for each in found)
     return f"{total:,}"

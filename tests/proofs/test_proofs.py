@@ -8,7 +8,7 @@ import pytest
 from tests import ROOT
 from tests.proofs import proof as module
 from tests.proofs.claims import PROOFS
-from tests.proofs.page import table
+from tests.proofs.page import Row, rows_of, table
 from tests.proofs.proof import Proof
 from tests.proofs.runs import Results, run_all
 
@@ -32,21 +32,23 @@ def test_only_a_proof_that_passed_and_printed_its_figures_has_a_result(results):
     failing = replace(GOOD, name="failing", command="false")
     silent = replace(GOOD, name="silent", command="true")
     run_all([GOOD, failing, silent], results, 2, lambda _: None)
-    unproven = []
-    rows = table(
-        [GOOD, failing, silent, replace(GOOD, name="absent")], results, unproven
-    ).splitlines()[2:]
-    assert [row.split(" | ")[2] for row in rows] == [
-        f"{each} |"
-        for each in ("1,234 writes in 2 rounds", "**Failed**", "**No result**", "**Not run**")
+    rows = rows_of([GOOD, failing, silent, replace(GOOD, name="absent")], results, "")
+    assert [(row.result, row.is_proven) for row in rows.values()] == [
+        ("1,234 writes in 2 rounds", True),
+        ("**Failed**", False),
+        ("**No result**", False),
+        ("**Not run**", False),
     ]
-    assert len(unproven) == 3
 
 
-def test_a_result_can_name_what_was_checked():
-    proof = replace(GOOD, result="Complete: {}", figures=(r"(?P<name>\w+) complete",))
-    output = "push complete, duel stopped, crash complete"
-    assert proof.result_of(output) == "Complete: `push`, `crash`"
+def test_a_row_keeps_its_result_and_release_until_the_proof_runs_again(results):
+    failing = replace(GOOD, name="failing", command="false")
+    proofs = [GOOD, failing]
+    earlier = Row("It held for `main`", "0.3.0")
+    page = table(proofs, dict.fromkeys(proofs, earlier))
+    run_all([failing], results, 1, lambda _: None)
+    assert rows_of(proofs, results, page) == {GOOD: earlier, failing: Row("**Failed**")}
+    assert not earlier.is_proven
 
 
 def test_a_result_does_not_count_for_another_command(results):
@@ -72,7 +74,7 @@ def test_an_interruption_stops_the_running_proof_and_keeps_the_finished_one(resu
 
 def test_the_manual_lists_exactly_the_commands_of_the_proofs():
     listed = re.findall(
-        r"^\| .+? \| `(.+)` \| ",
+        r"^\| .+? \| `(.+?)` \| ",
         (ROOT / "docs/internals/verification.md").read_text(),
         re.MULTILINE,
     )

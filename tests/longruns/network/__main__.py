@@ -82,7 +82,7 @@ def run_cases(names, folder):
     succeeded = sum(each.ok for each in requests)
     say(
         f"in all: {len(trials)} cases passed, {succeeded} requests succeeded, "
-        f"and {len(requests) - succeeded} failed in the long outage or at an unready node"
+        f"and {len(requests) - succeeded} failed in an outage, or at a lost or unready node"
     )
     return 0
 
