@@ -17,7 +17,7 @@ from node.common.bulk.threads import Lease
 from node.common.bulk.tls import UNREAD_BYTES_MAX, TlsState
 from node.ports.stored import Stored
 
-WRITE_BYTES = 256 * 1024
+WRITE_BYTES = 128 * 1024
 """How much is encrypted at a time. A stalled connection holds about twice as much memory."""
 READ_BYTES = 256 * 1024
 TURN_BYTES = 1024**2
