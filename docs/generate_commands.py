@@ -15,7 +15,7 @@ from node.__main__ import app
 from node.command.commands import SECTIONS
 from node.command.help import Row, arguments_of, options_of
 from node.command.options import At, Json, Yes
-from tools.generated import filled, write_or_check
+from tools.generated import filled, with_urls_as_code, write_or_check
 
 PAGE = Path(__file__).parent / "reference/commands.md"
 COMMON = tuple(get_args(each)[1].help for each in (At, Json, Yes))
@@ -25,8 +25,9 @@ CODE = re.compile(r"((?<![\w-])--[a-z][a-z0-9-]*|\b[A-Z]+_[A-Z_]+\b)")
 
 
 def markdown(text: str) -> str:
-    """Returns plain text as Markdown, with options and environment variables as code."""
-    return CODE.sub(r"`\1`", re.sub(r"[\\`*<\[|~$]", r"\\\g<0>", text))
+    """Returns plain text as Markdown, with options, environment variables and URLs as code."""
+    escaped = re.sub(r"[\\`*<\[|~$]", r"\\\g<0>", text)
+    return with_urls_as_code(CODE.sub(r"`\1`", escaped))
 
 
 def table(heading: str, rows: list[Row]) -> str:

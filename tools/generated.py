@@ -1,6 +1,7 @@
 """What the scripts ``docs/generate_*.py`` share: filling in the marked parts of a page, and writing
 or checking it."""
 
+import re
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -19,6 +20,11 @@ def filled(page: Path, parts: Mapping[str, str], marks: tuple[str, str] = MARKS)
             raise ValueError(f"{page.name} has no markers for {name!r}")
         text = before + begin + part + end + after
     return text
+
+
+def with_urls_as_code(text: str) -> str:
+    """A renderer would otherwise turn the examples into links."""
+    return re.sub(r"\b\w+://(?:\S*[\w/])?", r"`\g<0>`", text)
 
 
 def write_or_check(page: Path, text: str) -> int:
