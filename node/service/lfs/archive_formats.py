@@ -140,14 +140,15 @@ class _ZipMember(zipfile.ZipInfo):
     """A zip member whose name is stored unchanged even if it is invalid UTF-8, as in git."""
 
     __slots__ = ()
+    _IS_UTF_8 = 0x800
 
     def _encodeFilenameFlags(self) -> tuple[bytes, int]:
+        flags = self.flag_bits & ~self._IS_UTF_8  # Python 3.15 sets it for every member
         try:
-            return self.filename.encode(), self.flag_bits | (
-                0 if self.filename.isascii() else 0x800
-            )
+            name = self.filename.encode()
         except UnicodeEncodeError:
-            return _raw(self.filename), self.flag_bits
+            return _raw(self.filename), flags
+        return name, flags if name.isascii() else flags | self._IS_UTF_8
 
 
 class _Output:
