@@ -36,7 +36,13 @@ from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
 from node.client.restoration import record_restoration, restoration_at
 from node.client.times import GivenTime
+from node.ports.errors import BucketFailed
 from node.protocol.model.ids import RepoId
+
+_TOKENS_ARE_BACK = (
+    "whatever was restored now has its saved tokens and keys; "
+    "if you have revoked all since the first attempt, revoke them again"
+)
 
 
 @contextmanager
@@ -155,10 +161,7 @@ class RestoreRun:
             self._list_omissions(replace(order, number=number))
         if not order.only:
             if self.report.restored and rights.continues and not rights.is_new:
-                self._reporter.warning(
-                    "the restored repositories have their saved tokens and keys; "
-                    "if you have revoked all since the first attempt, revoke them again"
-                )
+                self._reporter.warning(_TOKENS_ARE_BACK)
             self._compare_accounts(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
@@ -247,19 +250,35 @@ class RestoreRun:
     def _finish_rights(self, order: Order, copies: Sequence[OnlyCopy]) -> None:
         """A takeover and the cluster's own first backup may follow an interrupted restore. That
         backup has the repositories that were restored by then, but not their rights."""
-        if order.number not in self._folder.numbers():
+        report = self.report
+        state = report.restoration
+        is_origin = state and state["backup"] == order.number
+        if not is_origin or order.number not in self._folder.numbers():
             return
         try:
             backup, rights = self._open(order)
-        except CommandError as error:  # the operator has not asked for this backup
-            if not isinstance(error.__cause__, Damaged):
-                raise
+        except (BucketFailed, CommandError) as error:  # the operator has not asked for this backup
+            self._reporter.warning(
+                f"cannot check that the rights of backup {order.number} were all restored: {error}"
+            )
             return
-        was_interrupted = rights.is_new or any(each.number == order.number for each in copies)
-        if rights.continues and was_interrupted:
-            rebuild = self._rebuild(order, backup, rights, finish=None)
-            rebuild.find_own()
-            self._restore_rights(order, rebuild, rights)
+        lacked_repositories = any(each.number == order.number for each in copies)
+        was_interrupted = lacked_repositories or rights.lacks_accounts or rights.is_new
+        if not (rights.continues and was_interrupted):
+            return
+
+        rebuild = self._rebuild(order, backup, rights, finish=None)
+        rebuild.find_own()
+        for name in report.failed:
+            rebuild.own.pop(RepoId(name), None)
+        summary = report.rights
+        self._restore_rights(order, rebuild, rights)
+        if not rights.has_written:
+            report.rights = summary
+        elif lacked_repositories:
+            report.rights = f"{summary}; then {report.rights}"
+        if lacked_repositories or rights.has_written:
+            self._reporter.warning(_TOKENS_ARE_BACK)
 
     def write_back(self, order: Order, review: Review) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""

@@ -75,6 +75,7 @@ class Rights:
         self.namesakes: set[str] = set()
         """The cluster's own accounts and groups from which ``restore`` has withheld the rights that
         were saved under their names."""
+        self.has_written = False
         self._trust_names = trust_names
         self._source = source
         self._folder = folder
@@ -168,6 +169,14 @@ class Rights:
         if state["awaits_takeover"] and backup.cluster_id:
             return state["backup_at"] <= backup.at
         return state["backup_at"] == backup.at
+
+    @property
+    def lacks_accounts(self) -> bool:
+        """Whether a saved account or group has never existed here. A removed one keeps a record."""
+        return any(
+            record.get("kind") in ("user", "group") and name not in self._present
+            for name, record in self._wanted.items()
+        )
 
     @property
     def has_saved_names(self) -> bool:
@@ -302,6 +311,7 @@ class Rights:
         }
 
     def _write(self, step: Patch, basis: str = "") -> None:
+        self.has_written |= bool(step)
         change(
             self._source.url,
             step,

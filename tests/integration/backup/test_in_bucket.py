@@ -384,8 +384,16 @@ def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
             restore(new.url, where, Recorder())
         record_takeover(new.url)
         backup(new.url, where, None, Recorder())
-        restore(new.url, where, Recorder())
+        new.do("PATCH", "/access", {"carol": {"kind": "user"}})
+        output = Recorder()
+        restore(new.url, where, output)
         assert [records(new.url)[name]["grants"] for name in names] == [{"bob": "write"}] * 2
+        assert any("revoke them again" in line for line in output.said)
+
+        new.do("PATCH", "/access", {WEB: {"grants": None}})
+        revoked = records(new.url)
+        restore(new.url, where, Recorder())
+        assert records(new.url) == revoked
 
 
 def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
