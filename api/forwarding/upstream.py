@@ -46,6 +46,8 @@ IDLE_S = 12.0
 SILENT_S = 5.0
 """An accepted request is abandoned after its voter has appeared to be down for this long, and
 has moved no request's data meanwhile."""
+SILENT_PERIODS_MAX = 12
+"""Limits that wait, because the kernel of a frozen voter still empties its buffers."""
 LOST_S = 15.0
 """A request that cannot be repeated is abandoned after TCP has had no answer for this long."""
 STALL_S = 3600.0
@@ -335,10 +337,11 @@ class _Attempt:
     async def _standstill(self) -> None:
         """An overloaded voter may miss its heartbeats while it still serves transfers. Every
         request counts, because this one may be waiting for its own client."""
-        seen = None
-        while seen != self._progress[self.node]:
-            seen = self._progress[self.node]
+        for _ in range(SILENT_PERIODS_MAX):
+            before = self._progress[self.node]
             await self._routing.silence(self.node, SILENT_S)
+            if self._progress[self.node] == before:
+                return
 
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
