@@ -472,7 +472,10 @@ def upgrade_from(release, folder, plan):
         if plan.history:
             installed = replace(api, python=old, token=admin)
             check = stack.enter_context(established(cluster, installed, mirrored, plan.history))
-        with optional_farm(client), Load(cluster, plan, publishers).running() as load:
+        with (
+            optional_farm(client, owner="builds"),
+            Load(cluster, plan, publishers).running() as load,
+        ):
             for result in RollingUpgrade(cluster, load, old, plan).run():
                 if plan.history:
                     check({each.new for name, each in load.acknowledged() if name == mirrored})
