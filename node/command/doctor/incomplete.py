@@ -11,14 +11,14 @@ from node.answers.repositories import Repository
 from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.repositories import each_listed, path_of, repository_name
-from node.client.rest import NodeSilent, at_once, get
+from node.client.rest import TIMEOUT_S, NodeSilent, at_once, get
 from node.command.doctor.statuses import Statuses
 from node.command.repo.repositories import LIST_MAX
 
 SEARCH_S = 5.0
 """The time limit for checking all repositories."""
 REQUEST_S = 2.0
-"""The time limit for a single request."""
+"""The time limit for a single request. ``--all`` instead waits for a node that is busy."""
 REPOSITORIES_SHOWN = 50
 
 
@@ -64,9 +64,10 @@ def repositories_complete(statuses: Statuses, *, every: bool = False) -> list[Ch
 def _unfinished_command(url: str, deadline_at: float, name: str) -> str | None:
     """Returns the command that left the repository incomplete, if any.
     Returns ``None`` on a timeout."""
+    timeout_s = TIMEOUT_S if deadline_at == inf else REQUEST_S
     with suppress(NodeSilent):
         if time.monotonic() < deadline_at:
-            answer = get(url, path_of(repository_name(name)), REQUEST_S, local=True)
+            answer = get(url, path_of(repository_name(name)), timeout_s, local=True)
             return answer.body_as(Repository).get("unfinished", "")
     return None
 

@@ -116,6 +116,7 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(
         }
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
+        monkeypatch.setattr("node.command.doctor.incomplete.REQUEST_S", 1e-6)
         assert "were checked" not in (await shell.run("doctor --all --json")).out
 
 
