@@ -59,14 +59,18 @@ class AddressCache:
             return name.addresses
 
     def refresh(self, host: str, *, urgent: bool = True) -> Future[Addresses]:
-        """Returns a lookup that is running or has just ended."""
+        """Returns a lookup that is running or has just ended.
+        Once it is done, the cache has its addresses."""
         with self._lock:
             name = self._names[host] = self._names.get(host) or _Name()
             if name.lookup is None or time.monotonic() - name.ended_at >= PAUSE_S:
-                name.lookup = self._lookups.start(host)
+                answer = self._lookups.start(host)
+                # ``answer`` is done before its callbacks run, so callers get a future of their own.
+                name.lookup = Future()
+                name.lookup.set_running_or_notify_cancel()
                 name.began_at = time.monotonic()
                 name.ended_at = math.inf
-                name.lookup.add_done_callback(partial(self._on_ended, name))
+                answer.add_done_callback(partial(self._on_ended, name, name.lookup))
             if urgent:
                 self._lookups.hurry(host)
             return name.lookup
@@ -89,13 +93,18 @@ class AddressCache:
                 if addresses and all(map(is_address, addresses)) and host not in self._names:
                     self._names[host] = _Name(addresses[:ADDRESSES_MAX], restored=True)
 
-    def _on_ended(self, name: _Name, lookup: Future[Addresses]) -> None:
+    def _on_ended(self, name: _Name, lookup: Future[Addresses], answer: Future[Addresses]) -> None:
         with self._lock:
             before = name.addresses
-            if lookup.exception() is None:
-                name.addresses = lookup.result()[:ADDRESSES_MAX]
+            error = answer.exception()
+            if error is None:
+                name.addresses = answer.result()[:ADDRESSES_MAX]
             name.ended_at = time.monotonic()
             name.restored = False
+            if error is None:
+                lookup.set_result(name.addresses)
+            else:
+                lookup.set_exception(error)
             if set(name.addresses) != set(before):
                 self.on_change()
 

@@ -3,7 +3,9 @@
 import asyncio
 import socket
 import threading
+from concurrent.futures import Future
 from contextlib import AsyncExitStack, aclosing, closing
+from unittest.mock import Mock
 
 import pytest
 from aiohttp import web
@@ -173,6 +175,19 @@ async def test_working_dns_overrules_a_stale_or_damaged_file(
     (tmp_path / FILE).write_bytes(content)
     async with stored_in(tmp_path, resolver.ADDRESSES):
         assert await ping_anew(port) == OLD
+
+
+def test_a_lookup_is_not_done_until_the_cache_has_its_addresses():
+    answer = Future()
+    cache = AddressCache(Mock(start=lambda host: answer))
+    cache.restore({HOST: (OLD,)})
+    seen = []
+    # This callback stands for a thread that runs before the cache has heard of the answer.
+    answer.add_done_callback(lambda _: seen.append((lookup.done(), cache.known(HOST))))
+    lookup = cache.refresh(HOST)
+    answer.set_result((NEW,))
+    assert seen == [(False, (OLD,))]
+    assert lookup.result(0) == cache.known(HOST) == (NEW,)
 
 
 async def test_a_missing_data_directory_is_not_created(dns, port, tmp_path):
