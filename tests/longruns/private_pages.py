@@ -55,14 +55,16 @@ OF_THE_SITE = (
     "/-/new",
     "/-/trash",
     "/-/none",
-)
-OF_THE_SITE += (
+    "/-/help",
     "/-/sign-in/corp",
     "/-/sign-in/corp/callback",
     "/-/admin/accounts",
     "/-/admin/accounts/viewer",
+    "/-/admin/groups",
+    "/-/admin/groups/town",
+    "/-/admin/webhooks",
+    "/-/admin/log",
 )
-OF_THE_SITE += ("/-/admin/groups", "/-/admin/groups/town", "/-/admin/webhooks", "/-/admin/log")
 OF_A_REPOSITORY = (
     *(
         "",

@@ -59,5 +59,6 @@ equal(await all(repos.listForOrg, "name", { org: "acme" }), ["empty", "web"]);
 equal(await all(repos.listForUser, "name", { username: "octo" }), ["web"]);
 await call(repos.delete, { owner: "acme" });
 equal((await all(repos.listForAuthenticatedUser, "full_name", {})).filter((name) => name.endsWith("/web")), ["octo/web"]);
-await rejects(call(octokit.rest.pulls.list), { status: 404, message: /not part of gitquorum/ });
+equal(await call(octokit.rest.pulls.list), []);
+await rejects(call(octokit.rest.pulls.create, { title: "t", head: "v1", base: "main" }), { status: 404, message: /not part of gitquorum/ });
 console.log("Octokit: all checks passed");
