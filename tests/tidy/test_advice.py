@@ -45,7 +45,7 @@ COMMAND = re.compile(
     r"""(?:^|[`'(]|[:;,] |(?:run|with|or|see|See) )"""
     r"""gitquorum ((?:[^\s;,.()'`]|\.\w| (?!gitquorum))+)"""
 )
-DOCSTRING = re.compile(r'""".*?"""', re.DOTALL)
+LONG_STRING = re.compile(r'(?P<docstring>^ *r?)?"""(?P<text>.*?)"""', re.DOTALL | re.MULTILINE)
 CONTINUATION = re.compile(r'(?<= )"\n +f?"')
 """The place where a string continues on the next line."""
 STRING = re.compile(r'"([^"\n]*)"')
@@ -88,12 +88,21 @@ WITHOUT_NUMBER = (
 )
 
 
+def _as_short_strings(found):
+    if found["docstring"] is not None:
+        return ""
+    return "\n".join(f'"{line}"' for line in found["text"].replace('"', "'").splitlines())
+
+
 @cache
 def messages():
     """Returns the file and the text of every string in the source, except docstrings.
     A value is written as its code."""
     paths = (path for folder in ("node", "api") for path in (ROOT / folder).rglob("*.py"))
-    sources = ((str(path.relative_to(ROOT)), DOCSTRING.sub("", path.read_text())) for path in paths)
+    sources = (
+        (str(path.relative_to(ROOT)), LONG_STRING.sub(_as_short_strings, path.read_text()))
+        for path in paths
+    )
     return [
         (file, text)
         for file, source in sources

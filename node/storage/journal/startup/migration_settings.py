@@ -27,7 +27,7 @@ STAYS_OPEN = (
 CHOICES = f"""\
 the data is from a release without accounts or TLS, and other machines may reach this node. \
 Nothing was changed.
-Add these lines at the top of node.toml on every node (docs/run/older-releases.md, From c5eb477).
+Add these lines at the top of node.toml on every node.
 Either keep the cluster open to anyone who can reach it:
     {OPEN}
     open_to_network = true
@@ -36,7 +36,8 @@ or require tokens, and then run gitquorum user add NAME --admin:
 Either set tls_certificate and tls_key and use https:// in members, or, on a private network:
     plaintext = true
 If clients use host names that are not in members or public_url:
-    host_names = ["git.example.org"]"""
+    host_names = ["git.example.org"]
+For details, see: gitquorum manual run/older-releases#from-c5eb477"""
 
 
 def journal_format(config_path: Path) -> int | None:
