@@ -22,7 +22,6 @@ _NEVER_OCCURRING = frozenset(
         "deployment_status",
         "discussion",
         "discussion_comment",
-        "gollum",
         "issue_comment",
         "issue_dependencies",
         "issues",
