@@ -124,12 +124,20 @@ class UnneededFiles(TypedDict):
     files: list[UnneededFile]
 
 
-class RestorationState(TypedDict):
-    """Whether the cluster was restored from another cluster's backup, and has taken over."""
+class ShownOrigin(TypedDict):
+    """The backup from which a cluster was restored."""
 
-    awaits_takeover: bool
     cluster_id: Annotated[str, "The cluster that was backed up, if it is known."]
     backup: Annotated[int, "The backup's number, or 0."]
     backup_at: str
+
+
+class RestorationState(ShownOrigin):
+    """Whether the cluster was restored from another cluster's backup, and has taken over."""
+
+    awaits_takeover: bool
     with_settings: Annotated[bool, "Whether setup --restore has also restored the nodes' settings."]
     taken_over_at: str | None
+    earlier: NotRequired[
+        Annotated[list[ShownOrigin], "The origins of the saved cluster, the nearest first."]
+    ]

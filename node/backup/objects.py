@@ -7,10 +7,11 @@ from collections.abc import Collection, Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
-from node.backup.backup_set import BackupSet, Damaged, Saved, file_of, files_of
+from node.access.records import ACCESS_REPOSITORY
+from node.backup.backup_set import Backup, BackupSet, Damaged, Saved, file_of, files_of
 from node.backup.files import CACHE_BYTES_MAX
-from node.backup.proof import pages_in
-from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists
+from node.backup.proof import pages_in, value_of
+from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists, cluster_tag
 from node.client.disk_lists import lists_of
 from node.client.disk_map import temporary_writes
 from node.client.errors import CommandError
@@ -53,6 +54,19 @@ def objects_of(folder: BackupSet, register: Register) -> Iterator[Objects]:
     packs = [each.pack for each in register.packs.values()]
     with linked(folder, packs, register.object_format, checked=True) as objects:
         yield objects
+
+
+def cluster_record(folder: BackupSet, backup: Backup, key: str) -> bytes | None:
+    """Returns a record that the saved cluster kept about itself, or ``None`` if it had none."""
+    if ACCESS_REPOSITORY.key not in backup.repositories:
+        return None
+    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
+    ref = register.refs.get(cluster_tag(key))
+    if ref is None:
+        return None
+    with objects_of(folder, register) as objects:
+        (blob,) = objects.blobs([str(ref.oid)])
+    return blob
 
 
 @contextmanager

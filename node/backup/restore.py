@@ -27,6 +27,7 @@ from node.backup.report import Order, Report
 from node.backup.rights import Rights
 from node.backup.schedule import missing_schedule, restore_schedule
 from node.backup.source import Source
+from node.backup.succession import earlier_origins
 from node.catalog.restoration import Restoration
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit
@@ -174,7 +175,8 @@ class RestoreRun:
         is_announced = state and state["awaits_takeover"] and not state["backup"]  # by setup
         is_recorded = state and (state["backup"], state["backup_at"]) == (number, backup.at)
         if not (is_recorded or rights.same_cluster) and (is_announced or rights.replaces_another):
-            restoration = Restoration(backup.cluster_id, number, backup.at)
+            earlier = earlier_origins(self._source, self._folder, backup)
+            restoration = Restoration(backup.cluster_id, number, backup.at, earlier=earlier)
             if not record_restoration(url, restoration):
                 self._reporter.warning(
                     "this cluster is too old to record the restore; if it shares lfs_store with "
@@ -249,7 +251,7 @@ class RestoreRun:
 
     def _finish_rights(self, order: Order, copies: Sequence[OnlyCopy]) -> None:
         """A takeover and the cluster's own first backup may follow an interrupted restore. That
-        backup has the repositories that were restored by then, but not their rights."""
+        backup has the repositories that were restored by then, but perhaps not their rights."""
         report = self.report
         state = report.restoration
         is_origin = state and state["backup"] == order.number
@@ -262,22 +264,20 @@ class RestoreRun:
                 f"cannot check that the rights of backup {order.number} were all restored: {error}"
             )
             return
-        lacked_repositories = any(each.number == order.number for each in copies)
-        was_interrupted = lacked_repositories or rights.lacks_accounts or rights.is_new
-        if not (rights.continues and was_interrupted):
+        if not rights.continues:
             return
 
         rebuild = self._rebuild(order, backup, rights, finish=None)
         rebuild.find_own()
         for name in report.failed:
             rebuild.own.pop(RepoId(name), None)
-        summary = report.rights
-        self._restore_rights(order, rebuild, rights)
-        if not rights.has_written:
-            report.rights = summary
-        elif lacked_repositories:
-            report.rights = f"{summary}; then {report.rights}"
+        summary = self._restore_rights(order, rebuild, rights, other="")
+        lacked_repositories = any(each.number == order.number for each in copies)
+        if rights.has_written:
+            report.rights = f"{report.rights}; then {summary}" if lacked_repositories else summary
+        # Otherwise, the restore had ended, and has already reported what it withheld.
         if lacked_repositories or rights.has_written:
+            self._report_withheld(order.number, rights)
             self._reporter.warning(_TOKENS_ARE_BACK)
 
     def write_back(self, order: Order, review: Review) -> None:
@@ -370,7 +370,10 @@ class RestoreRun:
             # The operator may still turn to a later backup, in which some tokens are revoked.
             report.rights = "accounts and grants are not restored yet: run the command again"
         else:
-            self._restore_rights(order, rebuild, rights)
+            other = rebuild.other()
+            report.rights = self._restore_rights(order, rebuild, rights, other)
+            if rights.gets_records(other):
+                self._report_withheld(order.number, rights)
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:
@@ -395,15 +398,14 @@ class RestoreRun:
                 "and the restored repositories have followed"
             )
 
-    def _restore_rights(self, order: Order, rebuild: Rebuild, rights: Rights) -> None:
+    def _restore_rights(self, order: Order, rebuild: Rebuild, rights: Rights, other: str) -> str:
+        """Returns a summary."""
         report = self.report
-        other = rebuild.other()
-        report.rights = rights.restore(rebuild.own.keys(), other)
-        if rights.gets_records(other):
-            self._report_withheld(order.number, rights)
+        summary = rights.restore(rebuild.own.keys(), other)
         if rights.namesakes:
             report.namesakes |= rights.namesakes
             report.commands.append(Order(order.number, trust_names=True).command(self._folder))
+        return summary
 
     def _compare_accounts(self, number: int, rights: Rights) -> None:
         """Reports the accounts and rights that this cluster has lost in a rollback."""

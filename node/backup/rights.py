@@ -171,14 +171,6 @@ class Rights:
         return state["backup_at"] == backup.at
 
     @property
-    def lacks_accounts(self) -> bool:
-        """Whether a saved account or group has never existed here. A removed one keeps a record."""
-        return any(
-            record.get("kind") in ("user", "group") and name not in self._present
-            for name, record in self._wanted.items()
-        )
-
-    @property
     def has_saved_names(self) -> bool:
         """Whether this is a new cluster, on which every name means what it meant in the backup."""
         return self.is_new or (self.continues and not self._strangers)

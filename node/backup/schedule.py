@@ -2,7 +2,7 @@
 A folder's schedule is left out, because it belongs to a machine.
 
 Restoring an earlier time must not bring back a revoked key or a shorter retention. So the schedule
-comes from the bucket's last backup, and first tries the access that the restore was given. That may
+comes from the last backup, and first tries the access that the restore was given. That may
 be a key that can only read, which a rehearsal cannot find out without writing. The saved secrets
 therefore stay as fallbacks, until a backup has shown which ones work.
 
@@ -14,15 +14,12 @@ from contextlib import suppress
 
 from msgspec.structs import replace
 
-from node.access.records import ACCESS_REPOSITORY
 from node.answers.nodes import Health
 from node.backup.backup_set import Backup, BackupSet, Damaged
-from node.backup.objects import objects_of
-from node.backup.proof import value_of
+from node.backup.objects import cluster_record
 from node.backup.retention import Keep
 from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import BUCKET_KEY, FALLBACKS_MAX, Plan, Schedule, decode
-from node.catalog.repositories import cluster_tag
 from node.client.errors import CommandError
 from node.client.progress import Reporter
 from node.client.rest import get
@@ -36,7 +33,7 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Repo
     """The cluster must await a takeover, so that the schedule does not run yet.
     Returns what was left out."""
     chosen = _schedule_in(folder, backup)
-    saved = [each for each in (_last_schedule(folder), chosen) if each]
+    saved = [each for each in (_last_schedule(folder, chosen), chosen) if each]
     if not saved:
         return []
     plan = _with_longer_retention(saved[0].plan, chosen.plan if chosen else None)
@@ -87,24 +84,17 @@ def _with_longer_retention(last: Plan, chosen: Plan | None) -> Plan:
     return replace(last, keep=keep)
 
 
-def _last_schedule(folder: BackupSet) -> Schedule | None:
-    """Returns the schedule in the last backup that can be read, if it is for this bucket."""
-    if folder.destination.path:
-        return None
+def _last_schedule(folder: BackupSet, chosen: Schedule | None) -> Schedule | None:
+    """Returns the schedule in the last backup that can be read, if it is for this bucket or for
+    that of the chosen schedule."""
+    known = {folder.destination.name, chosen.plan.destination if chosen else ""}
     for _, backup in folder.newest_first():
         with suppress(BucketFailed, Damaged):
             found = _schedule_in(folder, backup)
-            return found if found and found.plan.destination == folder.destination.name else None
+            return found if found and found.plan.destination in known else None
     return None
 
 
 def _schedule_in(folder: BackupSet, backup: Backup) -> Schedule | None:
-    if ACCESS_REPOSITORY.key not in backup.repositories:
-        return None
-    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
-    ref = register.refs.get(cluster_tag(BUCKET_KEY))
-    if ref is None:
-        return None
-    with objects_of(folder, register) as objects:
-        (blob,) = objects.blobs([str(ref.oid)])
-    return decode(blob)
+    record = cluster_record(folder, backup, BUCKET_KEY)
+    return None if record is None else decode(record)

@@ -1,8 +1,9 @@
 """Decides whether a cluster may add to a folder whose last backup is from another cluster.
 
 One cluster at a time writes to a folder. A restored cluster succeeds the present one once it has
-taken over, whichever of the folder's clusters it was restored from. Each backup names its cluster's
-predecessors, so a replaced cluster stays out even when its own backups have been pruned.
+taken over, whichever of the folder's clusters it was restored from, also by way of clusters that
+never wrote to the folder. Each backup names its cluster's predecessors, so a replaced cluster stays
+out even when its own backups have been pruned.
 
 If two clusters have both taken over, the later takeover wins. That compares two clocks, but a wrong
 choice loses nothing, because the other cluster's backups stay (``losses.py``).
@@ -13,7 +14,9 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
-from node.answers.recovery import RestorationState
+import msgspec
+
+from node.answers.recovery import ShownOrigin
 from node.backup.backup_set import (
     Backup,
     BackupSet,
@@ -25,11 +28,13 @@ from node.backup.backup_set import (
 )
 from node.backup.identity import is_from
 from node.backup.notes import Notes
+from node.backup.objects import cluster_record
 from node.backup.source import Source
-from node.catalog.restoration import held_back
+from node.catalog.restoration import RESTORED, Origin, Restoration, held_back
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.restoration import restoration_at
+from node.protocol.features import Feature
 
 PREDECESSORS_MAX = 100
 
@@ -48,6 +53,14 @@ class Succession:
     """Those that the newest backup lists, even if its tables are damaged."""
 
 
+def earlier_origins(source: Source, folder: BackupSet, backup: Backup) -> tuple[Origin, ...]:
+    """Returns the origins of the saved cluster, for the record of the one that is restored."""
+    if not Feature.EARLIER_ORIGINS.allowed_at(source.level()):
+        return ()
+    record = cluster_record(folder, backup, RESTORED)
+    return () if record is None else msgspec.json.decode(record, type=Restoration).origins
+
+
 def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succession:
     """Raises ``CommandError`` unless this cluster may add a backup."""
     latest = _latest(folder, reporter)
@@ -63,7 +76,9 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
     if source.cluster_id and source.cluster_id in earlier.predecessors:
         raise _replaced(folder)
     state = restoration_at(source.url)
-    if not (state and state["backup"] and state["cluster_id"] in clusters):
+    origins = [state, *state.get("earlier", ())] if state and state["backup"] else []
+    origin = next((each for each in origins if each["cluster_id"] in clusters), None)
+    if not (state and origin):
         raise CommandError(
             f"{folder} has repositories that this cluster never had. A new or different "
             "cluster needs a new folder for its backups. If it has lost data and is not "
@@ -77,7 +92,7 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
 
     restored = _restored_among(backups, state)
     lineage = Lineage(tuple(clusters)[-PREDECESSORS_MAX:], restored, state["taken_over_at"])
-    superseded = _newer(backups, state) + _unlisted(folder, latest, restored)
+    superseded = _newer(backups, origin) + _unlisted(folder, latest, restored)
     return Succession(None, lineage, superseded, list(folder.only_copies(latest)))
 
 
@@ -119,18 +134,18 @@ def _latest(folder: BackupSet, reporter: Reporter) -> Backup | None:
     return None
 
 
-def _newer(backups: Sequence[Summary], state: RestorationState) -> list[int]:
+def _newer(backups: Sequence[Summary], origin: ShownOrigin) -> list[int]:
     """Returns the backups that follow the restored one. Times decide only if that is not here."""
-    if _restored_among(backups, state):
-        return [each.number for each in backups if each.number > state["backup"]]
-    return [each.number for each in backups if each.at > state["backup_at"]]
+    if _restored_among(backups, origin):
+        return [each.number for each in backups if each.number > origin["backup"]]
+    return [each.number for each in backups if each.at > origin["backup_at"]]
 
 
-def _restored_among(backups: Sequence[Summary], state: RestorationState) -> int:
+def _restored_among(backups: Sequence[Summary], origin: ShownOrigin) -> int:
     """Returns 0 if the restored backup has been pruned, or is in another folder."""
-    wanted = state["backup"], state["backup_at"], state["cluster_id"]
+    wanted = origin["backup"], origin["backup_at"], origin["cluster_id"]
     is_here = any((each.number, each.at, each.cluster_id) == wanted for each in backups)
-    return state["backup"] if is_here else 0
+    return origin["backup"] if is_here else 0
 
 
 def _is_later(theirs: str, ours: str) -> bool:

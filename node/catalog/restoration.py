@@ -11,6 +11,15 @@ from node.catalog.repositories import Lists
 
 RESTORED = "restored"
 TAKE_OVER = "gitquorum take-over"
+ORIGINS_MAX = 20
+
+
+class Origin(msgspec.Struct, frozen=True):
+    """The backup from which a cluster was restored."""
+
+    cluster_id: str
+    backup: int
+    backup_at: str
 
 
 class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -25,6 +34,14 @@ class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
     """Whether the nodes' settings are the other cluster's too. No operator has then chosen
     ``hook_targets`` for this cluster."""
     taken_over_at_ms: int = 0
+    earlier: tuple[Origin, ...] = ()
+    """If the saved cluster had been restored too, its origin, then the origin of that cluster, and
+    so on."""
+
+    @property
+    def origins(self) -> tuple[Origin, ...]:
+        own = Origin(self.cluster_id, self.backup, self.backup_at)
+        return (own, *self.earlier)[:ORIGINS_MAX] if self.backup else ()
 
 
 def restoration_of(lists: Lists) -> Restoration | None:
@@ -64,7 +81,9 @@ def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
     if present and present.taken_over_at_ms and present.backup:
         return {}
     known = msgspec.to_builtins(present or Restoration()) | msgspec.to_builtins(restoration)
-    merged = Restoration(**known)
+    if restoration.backup:
+        known["earlier"] = restoration.earlier
+    merged = msgspec.convert(known, Restoration)
     return {} if merged == present else {RESTORED: msgspec.json.encode(merged)}
 
 

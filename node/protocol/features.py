@@ -71,6 +71,7 @@ class Feature(Enum):
     MIRROR_USERS = 7, "a user name in the URL of a push mirror"
     DEFERRED_HISTORY = 7, "voting on a moved repository while its old history is still being copied"
     RESTORED_ACCESS = 7, "giving a restored backup schedule the credentials of the restore"
+    EARLIER_ORIGINS = 7, "continuing the backups of a cluster that is several restores back"
     UNUSED_EVENTS = 7, "listing a webhook's events that never occur here"
     RECORD_ARCHIVES = 7, "moving old access records out of the packs"
     TOKEN_REMOVAL = 7, "removing job tokens a week after they have expired"

@@ -12,7 +12,7 @@ from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.parameters import only
 from node.answers.recovery import RestorationState
-from node.catalog.restoration import Restoration
+from node.catalog.restoration import ORIGINS_MAX, Restoration
 from node.config import Config
 from node.facade import Service
 from node.membership.upgrade import UpgradeRefused
@@ -20,11 +20,15 @@ from node.membership.upgrade import UpgradeRefused
 _Text = Annotated[str, msgspec.Meta(max_length=128)]
 
 
-class _Begin(msgspec.Struct, forbid_unknown_fields=True):
+class _Origin(msgspec.Struct, forbid_unknown_fields=True):
     cluster_id: _Text = ""
     backup: Annotated[int, msgspec.Meta(ge=0, lt=2**53)] = 0
     backup_at: _Text = ""
+
+
+class _Begin(_Origin):
     with_settings: bool = False
+    earlier: Annotated[tuple[_Origin, ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
 
 
 class RestorationRoutes:
@@ -42,7 +46,7 @@ class RestorationRoutes:
 
     async def begin(self, request: Request) -> Response:
         body = await read_json(request, _Begin, self._config)
-        restoration = Restoration(**msgspec.structs.asdict(body))
+        restoration = msgspec.convert(msgspec.to_builtins(body), Restoration)
         try:
             await self._service.restorations.begin(restoration, by=by(request))
         except UpgradeRefused as refusal:
@@ -57,7 +61,7 @@ class RestorationRoutes:
 def shown_restoration(found: Restoration | None) -> RestorationState:
     restoration = found or Restoration()
     taken_over_ms = restoration.taken_over_at_ms
-    return RestorationState(
+    state = RestorationState(
         awaits_takeover=found is not None and not taken_over_ms,
         cluster_id=restoration.cluster_id,
         backup=restoration.backup,
@@ -65,3 +69,6 @@ def shown_restoration(found: Restoration | None) -> RestorationState:
         with_settings=restoration.with_settings,
         taken_over_at=at(taken_over_ms) if taken_over_ms else None,
     )
+    if restoration.earlier:
+        state["earlier"] = list(msgspec.to_builtins(restoration.earlier))
+    return state

@@ -28,7 +28,8 @@ class Restorations:
     async def begin(self, restoration: Restoration, *, by: Credential) -> None:
         """Raises ``UpgradeRefused`` while some nodes might ignore the record."""
         who = await self._access.require(by, Right.ADMIN)
-        refusal = Feature.TAKEOVERS.refusal("recording a restore", self._levels.current.active)
+        feature = Feature.EARLIER_ORIGINS if restoration.earlier else Feature.TAKEOVERS
+        refusal = feature.refusal("recording a restore", self._levels.current.active)
         if refusal:
             raise UpgradeRefused(refusal)
         await self._writer.update(who.name, lambda lists: begun(lists, restoration))

@@ -268,6 +268,50 @@ def test_of_two_clusters_that_have_taken_over_only_one_keeps_the_folder(node, tm
         assert kept == [{"number": 2, "repository": "", "reason": "superseded"}]
 
 
+def test_a_cluster_continues_the_bucket_although_its_predecessor_never_wrote_there(
+    node, server, tmp_path
+):
+    where = destination(server)
+    folder = tmp_path / "backups"
+    for _ in range(2):
+        backup(node.url, where, None, Recorder())
+    with new_cluster(tmp_path) as second:
+        restore(second.url, where, Recorder(), number=1)
+        record_takeover(second.url)
+        backup(second.url, folder, None, Recorder())
+    with new_cluster(tmp_path, "third") as third:
+        restore(third.url, folder, Recorder())
+        with refused(Exit.USAGE, "has not taken over"):
+            backup(third.url, where, 1, Recorder())
+        record_takeover(third.url)
+        for _ in range(2):
+            kept = backup(third.url, where, 1, Recorder())["only_copies"]
+            assert {"number": 2, "repository": "", "reason": "superseded"} in kept
+
+
+def test_an_earlier_backup_in_a_folder_restores_the_last_key_of_the_schedule(server, tmp_path):
+    where = destination(server)
+    folder = tmp_path / "backups"
+    keys = [new_hook_key()]
+    hook_key = tmp_path / "hook.key"
+    write_hook_keys(hook_key, keys)
+    boxes = [encrypt_secret(secrets_of(where), keys) for _ in range(2)]
+    with operated(tmp_path / "old", hook_key=hook_key) as old:
+        record_restoration(old.url, Restoration())  # so that its schedules do not run
+        for box, monthly in zip(boxes, (2, 12), strict=True):
+            set_restored_schedule(old.url, Plan(where.name, keep={"monthly": monthly}), box, [], "")
+            backup(old.url, folder, None, Recorder())
+
+    with (
+        new_cluster(tmp_path, hook_key=hook_key) as new,
+        patch("node.backup.schedule.set_restored_schedule", wraps=set_restored_schedule) as sent,
+    ):
+        restore(new.url, folder, Recorder(), number=1)
+        assert [each["keep"] for each in schedules_at(new.url)] == [{"monthly": 12}]
+    _, _, box, fallbacks, _ = sent.call_args.args
+    assert [box, *fallbacks] == boxes[::-1]
+
+
 def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(server, tmp_path):
     where = destination(server)
     keys = [new_hook_key()]
@@ -394,6 +438,28 @@ def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
         revoked = records(new.url)
         restore(new.url, where, Recorder())
         assert records(new.url) == revoked
+
+
+def test_a_rerun_after_a_takeover_restores_the_grants_that_follow_the_accounts(
+    node, server, tmp_path
+):
+    where = destination(server)
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}})
+    node.do("PATCH", "/access", {WEB: {"grants": {"bob": "write"}}})
+    backup(node.url, where, None, Recorder())
+
+    def only_owners(wanted, _):
+        yield {name: each for name, each in wanted.items() if "/" not in name}
+        raise KeyboardInterrupt
+
+    with new_cluster(tmp_path) as new:
+        with patch("node.backup.rights.steps_of", only_owners), pytest.raises(KeyboardInterrupt):
+            restore(new.url, where, Recorder())
+        record_takeover(new.url)
+        backup(new.url, where, None, Recorder())
+        new.do("POST", "/tokens", {"for": "bob", "name": "laptop"})
+        restore(new.url, where, Recorder())
+        assert records(new.url)[WEB]["grants"] == {"bob": "write"}
 
 
 def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
