@@ -51,7 +51,7 @@ class Machines:
             self.folders[number] / "node.toml",
         ]
         self.processes[number] = self._stack.enter_context(
-            subprocess.Popen(command, stdout=log, stderr=log)
+            subprocess.Popen(command, stdout=log, stderr=log, start_new_session=True)
         )
         self._stack.callback(self.processes[number].kill)
 

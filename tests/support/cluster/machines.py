@@ -45,8 +45,9 @@ class Machines:
                 "GITQUORUM_HOST": "127.0.0.1",
                 **settings,
             }
+            # Linux divides the cores among sessions, and each node of a local cluster has its own.
             self._processes[number] = subprocess.Popen(
-                command, stdout=log, stderr=log, cwd=folder, env=environment
+                command, stdout=log, stderr=log, cwd=folder, env=environment, start_new_session=True
             )
 
     def stop(self, number: int) -> None:
