@@ -44,6 +44,7 @@ from tests.support.waiting import wait
 
 VICTIM = 1
 CLIENTS = 16
+DEPTH_MAX = 1_000_000
 REPAIRED_S = 5.0
 OVERLOADED = "quorum not reach"
 """A push gets this error if the machine is so busy that the healthy nodes answer too late.
@@ -53,9 +54,9 @@ LOOKED_S = 120.0
 """The timeout for scrubbing one repository while the clients pause.
 The scrub is throttled and has a low priority."""
 
-MET_S = 30.0
-"""How long to wait for a client to request the damaged repository.
-A busy machine can delay that request considerably."""
+MET_S = 2.0
+"""How long to wait for a client to request the damaged repository. All readers may be in the middle
+of slow clones of the long history, so after this time the run makes the request itself."""
 
 PACKS = "objects/pack/*"
 FILES = {
@@ -201,20 +202,23 @@ class Damages:
                 if chance.random() < 0.7
                 else chance.choice(self.names)
             )
-            url = self.cluster.url(VICTIM, name)
-            into = place / "clone"
             what = chance.choice(("clone", "shallow clone", "shallow clone", "ls-remote"))
             if what == "ls-remote":
-                self.ask(name, what, "ls-remote", url, cwd=place)
+                self.ask(name, what, "ls-remote", self.cluster.url(VICTIM, name), cwd=place)
+            elif what == "clone":
+                self.clone(name, place)
             else:
-                # Use a unique depth, because a node reuses its answer for identical requests.
-                depth = (
-                    [f"--depth={chance.randrange(1, 1_000_000)}"] if what == "shallow clone" else []
-                )
-                self.ask(
-                    name, what, "clone", "--quiet", "--bare", *depth, url, str(into), cwd=place
-                )
-                shutil.rmtree(into, ignore_errors=True)
+                self.clone(name, place, depth=chance.randrange(1, DEPTH_MAX))
+
+    def clone(self, name: str, place: Path, depth: int | None = None) -> None:
+        """Clones into ``place``, and removes the clone.
+        Give a unique depth, because a node reuses its answer for identical requests."""
+        what = "shallow clone" if depth else "clone"
+        options = ["--quiet", "--bare", *([f"--depth={depth}"] if depth else [])]
+        into = place / "clone"
+        url = self.cluster.url(VICTIM, name)
+        self.ask(name, what, "clone", *options, url, str(into), cwd=place)
+        shutil.rmtree(into, ignore_errors=True)
 
     def ask(self, name: str, what: str, *arguments: str, cwd: Path) -> None:
         asked = Asked(name, what, time.time())
@@ -241,7 +245,7 @@ class Damages:
         if removed.exists():
             # Deleting is slow, so the damage was done by renaming the folder.
             shutil.rmtree(removed)
-        first = wait(lambda: self._first(damage), MET_S, f"somebody asks for {name}", 0.02)
+        first = self._meet(damage)
         give_up_at = time.time() + REPAIRED_S + 10
         while time.time() < give_up_at:
             reports = [
@@ -262,6 +266,15 @@ class Damages:
         damage.found = late[0]["found"] if late else plan.get("found", [str(plan)])
         damage.outcome = "missed" if damage.found else "overwritten"
         return damage
+
+    def _meet(self, damage: Damage) -> Asked:
+        """Returns the first request that can encounter the damage, and makes it if nobody does."""
+        while (first := self._first(damage)) is None:
+            if time.time() < damage.at + MET_S:
+                time.sleep(0.02)
+            else:
+                self.clone(damage.repository, self.folder, depth=DEPTH_MAX + damage.number)
+        return first
 
     def _first(self, damage: Damage) -> Asked | None:
         """Returns the first push or shallow clone since the damage.
