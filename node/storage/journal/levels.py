@@ -62,6 +62,7 @@ FORMATS = {
     16: FormatChange(5),
     17: FormatChange(6),
     18: FormatChange(7),
+    19: FormatChange(8),
 }
 
 
