@@ -30,8 +30,8 @@ from pika.adapters.asyncio_connection import AsyncioConnection, _AsyncioIOServic
 from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongStateError
 
 from node.common.backoff import Backoff
-from node.common.resolver import addresses_of, family_of
 from node.common.text.hosts import url_host
+from node.net.resolver import addresses_of, family_of
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5

@@ -18,12 +18,12 @@ import msgspec
 from aiohttp.connector import Connection
 from yarl import URL
 
-from node.common.bulk.client import pieces_of
-from node.common.connection_watch import LATER_S, ConnectionWatch
-from node.common.dialer import Dialer, watched_by
-from node.common.resolver import refresh
 from node.common.text.hosts import url_host
 from node.crypto.tls import expired_on
+from node.net.bulk.client import pieces_of
+from node.net.connection_watch import LATER_S, ConnectionWatch
+from node.net.dialer import Dialer, watched_by
+from node.net.resolver import refresh
 from node.ports.errors import NoAnswer, NotOnPeer, PeerRefused, PeerUnreachable
 from node.protocol.model.reasons import Reason
 

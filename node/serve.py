@@ -43,13 +43,10 @@ from broker.direct import DirectTransport, HttpPeers
 from broker.direct_server import DirectServer
 from node.answers.nodes import IgnoredSetting
 from node.catalog.nodes import NodeRecord
-from node.common.dialer import Dialer
 from node.common.logs import configure
 from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import watch_python
-from node.common.platform.sockets import SystemSockets
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
-from node.common.resolver import ADDRESSES
 from node.common.tasks import cancel_all
 from node.common.text.files import InvalidFile, read_toml
 from node.config import Config, plain
@@ -63,6 +60,9 @@ from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
+from node.net.dialer import Dialer
+from node.net.resolver import ADDRESSES
+from node.net.sockets import SystemSockets
 from node.peers.epochs import SeenEpochs
 from node.peers.nodes import Nodes
 from node.peers.partition import GatedEndpoint, GatedPeers, GatedTransport, Isolation

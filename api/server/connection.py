@@ -16,7 +16,7 @@ before the previous one is answered is dropped, and the connection closes after 
 Timeouts are enforced by one pass over all connections (``Connections.expire``, driven by
 ``server``), not by request timers.
 
-A large body moves in a transfer thread (``node.common.bulk``). Its framing and its deadlines stay
+A large body moves in a transfer thread (``node.net.bulk``). Its framing and its deadlines stay
 here.
 """
 
@@ -39,11 +39,11 @@ from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
 from api.streams import piece_in
-from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
-from node.common.bulk.piece_size import unsent_bytes
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
+from node.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
+from node.net.bulk.piece_size import unsent_bytes
 from node.ports.stored import Stored
 
 UNSENT_BYTES = 64 * 1024

@@ -14,8 +14,8 @@ from typing import Any
 import structlog
 
 from api.problems import raw_answer
-from node.common.bulk.tls import TlsState, TlsTransport
 from node.crypto.peer_tls import ALPN, PeerTls
+from node.net.bulk.tls import TlsState, TlsTransport
 
 HANDSHAKE_RECORD = 22
 

@@ -17,10 +17,10 @@ from api.git.exchange import ClientStalled, GitExchange
 from api.git.pkt import FLUSH_PKT, PktParser, Special, framed
 from api.request_log import RequestLogEntry, log_entry_of
 from api.streams import piece_in
-from node.common.bulk.piece_size import unsent_bytes
-from node.common.bulk.pipes import BulkPipe
 from node.common.text.printable import printable_lines
 from node.config import Config
+from node.net.bulk.piece_size import unsent_bytes
+from node.net.bulk.pipes import BulkPipe
 from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import TxnId
 from node.protocol.model.object_format import ObjectFormat

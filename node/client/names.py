@@ -7,8 +7,8 @@ connection or if it runs for long. A lookup that has timed out goes on, for the 
 import socket
 from concurrent.futures import wait
 
-from node.common.address_cache import AddressCache, is_address
-from node.common.lookups import Addresses, Lookups
+from node.net.address_cache import AddressCache, is_address
+from node.net.lookups import Addresses, Lookups
 
 REFRESH_S = 60.0
 

@@ -22,8 +22,8 @@ import structlog
 from yarl import URL
 
 from node.access.hooks import split_url
-from node.common.proxies import BadProxy, ProxyOptions, proxy_options
-from node.common.resolver import UncachedResolver
+from node.net.proxies import BadProxy, ProxyOptions, proxy_options
+from node.net.resolver import UncachedResolver
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0

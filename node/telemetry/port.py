@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from http import HTTPStatus
 
-from node.common.platform.listeners import ALL
 from node.common.text.hosts import url_host
+from node.net.listeners import ALL
 from node.telemetry.text import CONTENT_TYPE
 
 CONNECTIONS_MAX = 8

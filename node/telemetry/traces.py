@@ -13,7 +13,7 @@ from itertools import islice
 import aiohttp
 import structlog
 
-from node.common.resolver import UncachedResolver
+from node.net.resolver import UncachedResolver
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind

@@ -29,9 +29,9 @@ from node.command.local import authority, shared_keys
 from node.command.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
 from node.command.output import Output
 from node.common.platform.installation import NODE_FOLDER
-from node.common.platform.listeners import ALL, ALL_IPV4
 from node.config import Member
 from node.crypto.keys import write_private
+from node.net.listeners import ALL, ALL_IPV4
 from node.storage.files import write_private_text
 
 PROGRAM = "/opt/gitquorum/bin/gitquorum"

@@ -27,9 +27,9 @@ from node.command.machine_node import system_path
 from node.command.setup import service
 from node.command.setup.plan import Founding, Joining, Plan
 from node.command.setup.saved_services import saved_broker, saved_services
-from node.common.platform.listeners import open_listener
 from node.crypto.broker_tls import trusting_only
 from node.crypto.invitations import SKEW_S_MAX
+from node.net.listeners import open_listener
 
 TIMEOUT_S = 5.0
 SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install systemd-timesyncd)"

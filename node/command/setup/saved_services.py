@@ -13,11 +13,11 @@ from broker.check import BrokerUnfit, Obstacle, check_broker
 from broker.connection import address_of, split
 from node.checks.check import Check
 from node.command.setup.saved_settings import SETTINGS_OF, Service, own_prefix
-from node.common.proxies import BadProxy, proxy_options
 from node.config import Config
 from node.crypto.broker_tls import BROKER_CA, trusting_only
 from node.crypto.invitations import Welcome
 from node.membership.welcome import OWN_USER
+from node.net.proxies import BadProxy, proxy_options
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import NodeId
 from node.storage.lfs.bucket import S3Bucket

@@ -16,13 +16,13 @@ import msgspec
 from yarl import URL
 
 from node.access.hooks import split_url
-from node.common.proxies import BadProxy, proxy_options
-from node.common.resolver import UncachedResolver
 from node.common.tasks import offloaded
 from node.common.text.target_tokens import authorization, quoted
 from node.hooks.mirrors.advertisement import Advertisement
 from node.hooks.mirrors.lfs_batch import MALFORMED, Action, Batch, Error, object_of
 from node.hooks.receivers import failure_of, retry_after_s
+from node.net.proxies import BadProxy, proxy_options
+from node.net.resolver import UncachedResolver
 from node.ports.errors import NodeError
 from node.ports.mirrors import Cause, MirrorFailed, ReadFile, Remote
 from node.protocol.model.ids import Oid

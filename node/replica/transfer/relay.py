@@ -9,9 +9,9 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection
 from contextlib import closing, suppress
 
-from node.common.bulk.piece_size import PieceSize
 from node.common.tasks import Tasks
 from node.config import Config
+from node.net.bulk.piece_size import PieceSize
 from node.peers.outages import Retry
 from node.ports.errors import NodeError, TransportError
 from node.ports.large_files import SYNC_BYTES, IncomingFile

@@ -6,9 +6,9 @@ from typing import TypeVar
 import aiohttp
 import msgspec
 
-from node.common.proxies import proxy_options
-from node.common.resolver import CachingConnector
 from node.config import is_protected
+from node.net.proxies import proxy_options
+from node.net.resolver import CachingConnector
 
 ANSWER_BYTES_MAX = 1024 * 1024
 """This is enough for the IDs of more than 20,000 groups."""

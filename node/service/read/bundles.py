@@ -15,9 +15,9 @@ from heapq import nlargest
 import structlog
 
 from node.common.bounded_dict import BoundedDict
-from node.common.bulk.piece_size import PieceSize
 from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
+from node.net.bulk.piece_size import PieceSize
 from node.peers.nodes import Nodes
 from node.ports.errors import DiskFull, DiskRefused, NodeError
 from node.ports.objects import ObjectStore, Spool

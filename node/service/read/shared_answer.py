@@ -22,7 +22,7 @@ from operator import attrgetter, itemgetter
 
 import structlog
 
-from node.common.bulk.piece_size import BYTES_MIN, PieceSize, unsent_bytes
+from node.net.bulk.piece_size import BYTES_MIN, PieceSize, unsent_bytes
 from node.ports.errors import DiskRefused, TooSlow
 from node.ports.objects import Spool
 from node.ports.stored import Stored

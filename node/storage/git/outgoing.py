@@ -12,9 +12,9 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, 
 from pathlib import Path
 from typing import IO, TypeVar
 
-from node.common.proxies import BadProxy, proxy_address
 from node.common.text.printable import printable
 from node.common.text.target_tokens import authorization, quoted
+from node.net.proxies import BadProxy, proxy_address
 from node.ports.errors import PackRefused
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid

@@ -14,7 +14,7 @@ from collections.abc import AsyncGenerator
 from pathlib import Path
 from typing import IO
 
-from node.common.bulk.piece_size import PieceSize
+from node.net.bulk.piece_size import PieceSize
 from node.ports.errors import DiskRefused, FileRefused
 from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile

@@ -22,7 +22,7 @@ from botocore.auth import SigV4Auth  # type: ignore[import-untyped]
 from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from yarl import URL
 
-from node.common.proxies import BadProxy, proxy_options
+from node.net.proxies import BadProxy, proxy_options
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.storage.s3.connections import BucketConnector, while_progressing
 from node.storage.s3.credentials import BucketCredentials

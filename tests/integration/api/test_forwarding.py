@@ -310,7 +310,7 @@ async def test_a_voter_without_heartbeats_is_abandoned_only_when_its_data_stops(
         await asyncio.Future()
 
     site.faults[site.voters[0]] = send_and_freeze
-    monkeypatch.setattr("node.common.connection_watch.CHECK_S", 0.01)
+    monkeypatch.setattr("node.net.connection_watch.CHECK_S", 0.01)
     monkeypatch.setattr(site.cluster[site.outsider].service.routing, "silence", silence)
     answer = await call(site, "GET", f"/{WEB}/raw/main/README.md")
     assert len(periods) > 3

@@ -15,8 +15,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 from structlog.testing import capture_logs
 
-from node.common.proxies import BadProxy, proxy_options
 from node.hooks.receivers import HttpReceivers
+from node.net.proxies import BadProxy, proxy_options
 from node.ports.errors import BucketFailed
 from node.storage.lfs.bucket import S3Bucket
 from tests.support.fakes.issuer import issuer

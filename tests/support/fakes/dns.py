@@ -3,7 +3,7 @@
 import socket
 import threading
 
-from node.common.address_cache import is_address
+from node.net.address_cache import is_address
 
 
 class Dns:

@@ -10,8 +10,8 @@ from pathlib import Path
 import pytest
 
 from broker.http_peer import CONNECTIONS, REFUSAL_BYTES_MAX, Dropped, HttpPeer
-from node.common.dialer import Dialer
 from node.crypto.tls import ServerCertificate, peer_context
+from node.net.dialer import Dialer
 from node.ports.errors import NoAnswer, PeerUnreachable
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify

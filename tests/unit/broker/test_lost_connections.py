@@ -8,8 +8,8 @@ from aiohttp import web
 
 from broker import direct, http_peer
 from broker.direct import HttpPeers
-from node.common import connection_watch
-from node.common.dialer import Dialer
+from node.net import connection_watch
+from node.net.dialer import Dialer
 from node.ports.errors import NoAnswer, PeerUnreachable
 from node.protocol.messages import Download
 from tests.support.firewall import forget, restore

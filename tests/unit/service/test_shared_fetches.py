@@ -6,7 +6,7 @@ from collections.abc import AsyncGenerator, Callable, Hashable
 
 import pytest
 
-from node.common.bulk.piece_size import unsent_bytes
+from node.net.bulk.piece_size import unsent_bytes
 from node.ports.errors import Busy, DiskFull, FetchFailed
 from node.service.read import shared_fetches
 from node.service.read.shared_answer import (

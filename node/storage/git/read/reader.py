@@ -7,7 +7,7 @@ from functools import partial
 from pathlib import Path
 from typing import IO
 
-from node.common.bulk.piece_size import PieceSize
+from node.net.bulk.piece_size import PieceSize
 from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef

@@ -21,10 +21,10 @@ import pytest
 from api.ranges import part_of
 from api.ssh.channel import Channel
 from api.streams import ByteStream, body_message
-from node.common.bulk import piece_size, threads
-from node.common.bulk.pipes import BulkPipe
-from node.common.bulk.tls import TlsState
-from node.common.dialer import Dialer
+from node.net.bulk import piece_size, threads
+from node.net.bulk.pipes import BulkPipe
+from node.net.bulk.tls import TlsState
+from node.net.dialer import Dialer
 from node.ports.large_files import truncated_on_error
 from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile

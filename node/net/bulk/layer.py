@@ -11,8 +11,8 @@ therefore never used by two threads at once. HTTP sees an ordinary transport thr
 import asyncio
 from typing import Any
 
-from node.common.bulk.piece_size import BYTES_MAX
-from node.common.bulk.pump import Output, Pump
+from node.net.bulk.piece_size import BYTES_MAX
+from node.net.bulk.pump import Output, Pump
 from node.ports.stored import Stored
 
 LARGE_BYTES = 512 * 1024

@@ -14,7 +14,7 @@ import asyncio
 from collections.abc import Callable
 from socket import socket
 
-from node.common.platform import tcp
+from node.net import tcp
 
 FIRST_S = 0.75
 """Half of the default ``suspect_after_s``, which leaves a ping time for a new connection."""

@@ -12,9 +12,9 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Protocol
 
-from node.common.bulk.piece_size import BYTES_MAX, PieceSize
-from node.common.bulk.threads import Lease
-from node.common.bulk.tls import UNREAD_BYTES_MAX, TlsState
+from node.net.bulk.piece_size import BYTES_MAX, PieceSize
+from node.net.bulk.threads import Lease
+from node.net.bulk.tls import UNREAD_BYTES_MAX, TlsState
 from node.ports.stored import Stored
 
 WRITE_BYTES = 128 * 1024

@@ -4,7 +4,7 @@ import asyncio
 import fcntl
 from contextlib import suppress
 
-from node.common.bulk.pump import Output, Pump
+from node.net.bulk.pump import Output, Pump
 
 PIPE_BYTES = 512 * 1024
 PROGRESS_BYTES = 256 * 1024

@@ -19,8 +19,8 @@ from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.client_proto import ResponseHandler
 from yarl import URL
 
-from node.common.address_cache import AddressCache, is_address
-from node.common.lookups import Addresses, Lookups
+from node.net.address_cache import AddressCache, is_address
+from node.net.lookups import Addresses, Lookups
 
 Hints = Mapping[str, Addresses]
 """IP addresses by host name."""

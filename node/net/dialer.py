@@ -21,10 +21,10 @@ from aiohttp.connector import Connection
 from yarl import URL
 
 from node.common.bounded_dict import BoundedDict
-from node.common.bulk.client import BulkConnector
-from node.common.bulk.piece_size import BYTES_MAX
-from node.common.connection_watch import FIRST_S, ConnectionWatch
-from node.common.resolver import CachingConnector, Hints, refresh
+from node.net.bulk.client import BulkConnector
+from node.net.bulk.piece_size import BYTES_MAX
+from node.net.connection_watch import FIRST_S, ConnectionWatch
+from node.net.resolver import CachingConnector, Hints, refresh
 
 SERVERS_MAX = 4096
 """How many servers' doubts are remembered."""

@@ -9,9 +9,9 @@ import aiohttp
 from aiohttp.client_proto import ResponseHandler
 from aiohttp.connector import Connection
 
-from node.common.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
-from node.common.bulk.piece_size import BYTES_MAX
-from node.common.bulk.tls import TlsState, TlsTransport
+from node.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
+from node.net.bulk.piece_size import BYTES_MAX
+from node.net.bulk.tls import TlsState, TlsTransport
 
 
 class BulkConnector(aiohttp.TCPConnector):

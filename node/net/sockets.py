@@ -2,8 +2,8 @@
 
 import asyncio
 
-from node.common.address_cache import is_address
-from node.common.lookups import Addresses, Lookups
+from node.net.address_cache import is_address
+from node.net.lookups import Addresses, Lookups
 
 
 class SystemSockets:

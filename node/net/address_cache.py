@@ -14,7 +14,7 @@ from functools import partial
 from ipaddress import ip_address
 
 from node.common.bounded_dict import BoundedDict
-from node.common.lookups import Addresses, Lookups
+from node.net.lookups import Addresses, Lookups
 
 NAMES_MAX = 1024
 ADDRESSES_MAX = 16
