@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from broker.codec import VERSIONS
-from node.backup.backup_set import format_at
+from node.backup.folder.backup_set import format_at
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.storage.journal.levels import FORMATS

@@ -10,19 +10,19 @@ caller's ``Reporter``. Setup, mirrors and recoveries also use ``BackupSet``, ``S
 ``BackupRun``.
 """
 
-from node.backup.backup import BackupRun, check_destination, make_backup
-from node.backup.backup_set import OWN_NAMES, BackupSet, Damaged, Summary, file_of
-from node.backup.choice import number_at
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
-from node.backup.keys import saved_keys
-from node.backup.objects import objects_of
-from node.backup.opening import is_encrypted, reading, writing
-from node.backup.outcome import BackupOutcome
+from node.backup.folder.backup_set import OWN_NAMES, BackupSet, Damaged, Summary, file_of
+from node.backup.folder.choice import number_at
+from node.backup.folder.keys import saved_keys
+from node.backup.folder.objects import objects_of
+from node.backup.folder.opening import is_encrypted, reading, writing
 from node.backup.probe import probe_destination
-from node.backup.prune import Pruned, prune_backups
-from node.backup.report import Report
-from node.backup.restore import restoring
-from node.backup.retention import Keep
+from node.backup.prune.prune import Pruned, prune_backups
+from node.backup.prune.retention import Keep
+from node.backup.restore.report import Report
+from node.backup.restore.restore import restoring
+from node.backup.save.backup import BackupRun, check_destination, make_backup
+from node.backup.save.outcome import BackupOutcome
 from node.backup.secrets import destination_with, secrets_of, storable
 from node.backup.source import Source
 from node.backup.stores.encryption import new_secret, secret_in

@@ -4,8 +4,8 @@ import secrets
 from contextlib import suppress
 
 from node.backup.destination import Destination
-from node.backup.opening import writing
-from node.backup.records import Damaged
+from node.backup.folder.opening import writing
+from node.backup.folder.records import Damaged
 from node.client.errors import CommandError
 from node.ports.errors import BucketRefused
 

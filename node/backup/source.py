@@ -11,8 +11,8 @@ from typing import TypeVar
 import msgspec
 
 from node.answers.nodes import Health
-from node.backup.backup_set import BackupSet, Creation
-from node.backup.proof import value_in
+from node.backup.folder.backup_set import BackupSet, Creation
+from node.backup.folder.proof import value_in
 from node.backup.read_ahead import Read, reading_ahead
 from node.client.copies import all_copies, copies
 from node.client.disk_map import DiskMap, temporary_writes

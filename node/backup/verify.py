@@ -12,15 +12,15 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.backup_set import KEYS, Backup, BackupSet, Damaged, Outline, Summary
 from node.backup.destination import Destination
-from node.backup.files import first_generation
-from node.backup.keys import keys_of
-from node.backup.objects import lists_in
-from node.backup.opening import reading
-from node.backup.proof import saved_value
-from node.backup.records import Missing
-from node.backup.rights import saved_records
+from node.backup.folder.backup_set import KEYS, Backup, BackupSet, Damaged, Outline, Summary
+from node.backup.folder.files import first_generation
+from node.backup.folder.keys import keys_of
+from node.backup.folder.objects import lists_in
+from node.backup.folder.opening import reading
+from node.backup.folder.proof import saved_value
+from node.backup.folder.records import Missing
+from node.backup.restore.rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter

@@ -6,7 +6,7 @@ import tomllib
 
 import pytest
 
-from node.backup.backup_set import BackupSet
+from node.backup.folder.backup_set import BackupSet
 from node.common.platform.operator_files import read_schedule
 from tests.compatibility import interface, machines
 from tests.compatibility.fixtures import RELEASES, TIMEOUT_S

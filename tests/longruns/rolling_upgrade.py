@@ -27,7 +27,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from node import __version__
-from node.backup.backup_set import format_at
+from node.backup.folder.backup_set import format_at
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit

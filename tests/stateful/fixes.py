@@ -1,11 +1,12 @@
 """The bug fixes that ``--without`` can remove: those of stored data, and those in
 ``rights/fixes.py``."""
 
-from node.backup import schedule, succession
-from node.backup.damage import DamageNotes
-from node.backup.losses import Losses
-from node.backup.rebuild import Rebuild
-from node.backup.rights import Rights
+from node.backup.folder.damage import DamageNotes
+from node.backup.restore import schedule
+from node.backup.restore.rebuild import Rebuild
+from node.backup.restore.rights import Rights
+from node.backup.save import succession
+from node.backup.save.losses import Losses
 from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch

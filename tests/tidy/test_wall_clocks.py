@@ -22,7 +22,7 @@ EXCEPTIONS = {
         "api/server/server.py api/web/frame.py api/web/streaming.py "
         "broker/codec.py node/common/logs.py "
         "node/common/platform/machine.py node/workers/html/formatting.py "
-        "node/command/audit/audit.py node/backup/backup.py node/command/doctor/machine.py "
+        "node/command/audit/audit.py node/backup/save/backup.py node/command/doctor/machine.py "
         "node/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
@@ -50,7 +50,7 @@ EXCEPTIONS = {
     "the age of this machine's backup, which only raises a warning": (
         "node/command/backup/machine.py node/command/schedule/timer.py"
     ),
-    "the order of two clusters' takeovers, which share no clock": "node/backup/succession.py",
+    "the order of two clusters' takeovers, which share no clock": "node/backup/save/succession.py",
     "this machine's time zone": "node/command/schedule/options.py",
     "a pause that another server requests": "node/hooks/receivers.py node/importing/hosts/api.py",
 }

@@ -18,8 +18,8 @@ from contextlib import closing, contextmanager, suppress
 from io import BytesIO
 from typing import Any, TypeVar
 
-from node.backup.concurrency import Overtaken
 from node.backup.destination import Destination
+from node.backup.folder.concurrency import Overtaken
 from node.backup.stores.store import MARKERS, Entry, Write
 from node.client.disk_map import DiskMap
 from node.client.progress import Progress, request_reporter

@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.backup_set import BackupSet, file_of, files_of
-from node.backup.proof import saved_value
+from node.backup.folder.backup_set import BackupSet, file_of, files_of
+from node.backup.folder.proof import saved_value
 from node.backup.source import Source
 from node.client.errors import CommandError, Exit
 from node.client.rest import acting_with, request

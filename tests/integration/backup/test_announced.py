@@ -6,8 +6,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.backup_set import backup_file
-from node.backup.rebuild import Rebuild
+from node.backup.folder.backup_set import backup_file
+from node.backup.restore.rebuild import Rebuild
 from node.client.errors import CommandError, Exit
 from tests.integration.backup.rollbacks import operator, reasons
 

@@ -17,9 +17,9 @@ import pyrage
 import pytest
 
 from node.backup import Keep, new_secret, prune_backups, verify_backups
-from node.backup.backup_set import Backup, Saved, file_of
-from node.backup.concurrency import TOMBSTONE, Overtaken
-from node.backup.opening import reading, writing
+from node.backup.folder.backup_set import Backup, Saved, file_of
+from node.backup.folder.concurrency import TOMBSTONE, Overtaken
+from node.backup.folder.opening import reading, writing
 from node.backup.stores import bucket
 from node.backup.stores.bucket import OUTAGE_S, RETRY_PAUSES_S
 from node.client.errors import CommandError, Exit

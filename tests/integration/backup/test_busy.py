@@ -8,8 +8,8 @@ from unittest.mock import patch
 import pytest
 
 from node.backup import BackupRun, BackupSet, Destination, make_backup, verify_backups, writing
-from node.backup.backup import ROUNDS_MAX
-from node.backup.proof import value_of
+from node.backup.folder.proof import value_of
+from node.backup.save.backup import ROUNDS_MAX
 from node.client.errors import CommandError
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore

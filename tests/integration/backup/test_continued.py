@@ -8,8 +8,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.rebuild import Rebuild
-from node.backup.rights import Rights
+from node.backup.restore.rebuild import Rebuild
+from node.backup.restore.rights import Rights
 from node.client.errors import CommandError, Exit
 from node.client.records import records
 from node.client.uploads import upload_all

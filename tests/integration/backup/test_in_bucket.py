@@ -11,8 +11,8 @@ from unittest.mock import Mock, patch
 import pytest
 
 from node.backup import Destination, Keep, saved_keys, verify_backups, writing
-from node.backup.prune import remove_old
-from node.backup.rebuild import Rebuild
+from node.backup.prune.prune import remove_old
+from node.backup.restore.rebuild import Rebuild
 from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import FALLBACKS_MAX, Plan
 from node.catalog.restoration import Restoration
@@ -304,7 +304,9 @@ def test_an_earlier_backup_in_a_folder_restores_the_last_key_of_the_schedule(ser
 
     with (
         new_cluster(tmp_path, hook_key=hook_key) as new,
-        patch("node.backup.schedule.set_restored_schedule", wraps=set_restored_schedule) as sent,
+        patch(
+            "node.backup.restore.schedule.set_restored_schedule", wraps=set_restored_schedule
+        ) as sent,
     ):
         restore(new.url, folder, Recorder(), number=1)
         assert [each["keep"] for each in schedules_at(new.url)] == [{"monthly": 12}]
@@ -453,7 +455,10 @@ def test_a_rerun_after_a_takeover_restores_the_grants_that_follow_the_accounts(
         raise KeyboardInterrupt
 
     with new_cluster(tmp_path) as new:
-        with patch("node.backup.rights.steps_of", only_owners), pytest.raises(KeyboardInterrupt):
+        with (
+            patch("node.backup.restore.rights.steps_of", only_owners),
+            pytest.raises(KeyboardInterrupt),
+        ):
             restore(new.url, where, Recorder())
         record_takeover(new.url)
         backup(new.url, where, None, Recorder())

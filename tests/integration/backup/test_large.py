@@ -6,7 +6,8 @@ from hashlib import sha256
 
 import pytest
 
-from node.backup import objects, rebuild
+from node.backup.folder import objects
+from node.backup.restore import rebuild
 from node.client.errors import CommandError
 from node.client.rest import request
 from node.client.sending import pieces

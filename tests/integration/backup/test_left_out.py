@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from node.access.records import Group, RepositoryRecord, User
-from node.backup import rebuild
-from node.backup.omissions import omissions
+from node.backup.restore import rebuild
+from node.backup.restore.omissions import omissions
 from node.catalog.repositories import Entry, Listing, Outpost, entry_tag
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register

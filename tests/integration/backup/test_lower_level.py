@@ -23,7 +23,9 @@ def test_the_record_of_an_unfinished_restore_does_not_block_the_accounts(tmp_pat
         backup(old.url, first, None, Recorder())
         old.do("DELETE", f"/repos/{WEB}")
         with monkeypatch.context() as patch:
-            patch.setattr("node.backup.rebuild.upload_all", Mock(side_effect=KeyboardInterrupt))
+            patch.setattr(
+                "node.backup.restore.rebuild.upload_all", Mock(side_effect=KeyboardInterrupt)
+            )
             with pytest.raises(KeyboardInterrupt):
                 restore(old.url, first, Recorder())
         assert "unfinished" in old.do("GET", "/access")["records"][WEB]

@@ -65,7 +65,7 @@ def test_a_partial_restore_keeps_protection_rules_but_omits_grants(node):
 
 def interrupt_restore(node, folder, step):
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(f"node.backup.{step}", Mock(side_effect=KeyboardInterrupt))
+        patch.setattr(f"node.backup.restore.{step}", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, folder, Recorder(), only=[WEB])
 

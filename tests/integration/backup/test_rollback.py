@@ -9,8 +9,8 @@ from unittest.mock import patch
 
 import pytest
 
-from node.backup.backup_set import backup_file
-from node.backup.opening import writing
+from node.backup.folder.backup_set import backup_file
+from node.backup.folder.opening import writing
 from node.protocol.model.names import RepositoryName
 from tests.integration.backup.rollbacks import operator, reasons
 from tests.support.in_process.runtime import push_to

@@ -4,8 +4,8 @@ import shutil
 
 import pytest
 
-from node.backup import rebuild
-from node.backup.backup_set import BackupSet
+from node.backup.folder.backup_set import BackupSet
+from node.backup.restore import rebuild
 from node.client.errors import CommandError
 from node.client.rest import request
 from node.command.backup.backup import backup
@@ -50,7 +50,7 @@ def interrupt(node, folder, step):
     for name in NAMES:
         request(node.url, "DELETE", f"/repos/{name}")
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(f"node.backup.{step}", stop)
+        patch.setattr(f"node.backup.restore.{step}", stop)
         with pytest.raises(KeyboardInterrupt):
             restore(node.url, folder, Recorder())
 

@@ -7,7 +7,7 @@ import re
 import pytest
 
 from node.access.tokens import sha256_of
-from node.backup import rights
+from node.backup.restore import rights
 from node.client import records
 from node.client.repositories import next_page
 from node.client.rest import get, request

@@ -9,7 +9,7 @@ import pytest
 
 from node.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.backup.backup_set import Outline
+from node.backup.folder.backup_set import Outline
 from node.outposts.credentials import Credentials
 from node.outposts.ref_history import Admission
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError

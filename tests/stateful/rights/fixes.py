@@ -6,9 +6,9 @@ from node.access import hook_listing, log, protect
 from node.access.offboarding.survey import Survey
 from node.access.reporters import Listed, is_listed
 from node.access.state import AccessState
-from node.backup import backup
-from node.backup.owners import Owners
-from node.backup.rights import Rights
+from node.backup.restore.owners import Owners
+from node.backup.restore.rights import Rights
+from node.backup.save import backup
 from node.catalog import repository_edits, wiki_edits
 from node.client import records
 from node.command.access import groups, transfer, users

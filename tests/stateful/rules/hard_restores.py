@@ -4,7 +4,7 @@ that is already in use."""
 from contextlib import contextmanager, suppress
 from unittest.mock import patch
 
-from node.backup.rebuild import Rebuild
+from node.backup.restore.rebuild import Rebuild
 from node.client.errors import CommandError, Exit
 from tests.stateful.limits import SETTINGS
 from tests.stateful.model import Backups, Model

@@ -10,11 +10,11 @@ import msgspec
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
-from node.backup.backup_set import Backup, BackupSet, Damaged, Saved, backup_file, file_of
-from node.backup.opening import reading, writing
-from node.backup.proof import saved_value
-from node.backup.prune import remove_old
-from node.backup.retention import Keep
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, Saved, backup_file, file_of
+from node.backup.folder.opening import reading, writing
+from node.backup.folder.proof import saved_value
+from node.backup.prune.prune import remove_old
+from node.backup.prune.retention import Keep
 from node.client.errors import CommandError, Exit
 from node.protocol.recovery.snapshot import Snapshot
 from tests.support.exits import refused
@@ -155,7 +155,7 @@ def test_the_backup_format_follows_the_cluster_level(tmp_path, monkeypatch):
         for level in (1, 2, 5, 6):
             folder.add(backup, level)
         with monkeypatch.context() as newer:
-            newer.setattr("node.backup.backup_set.FORMAT_MAX", 99)
+            newer.setattr("node.backup.folder.backup_set.FORMAT_MAX", 99)
             folder.add(backup, 99)
         files = sorted(tmp_path.glob("backups/*"))
         assert [msgspec.json.decode(file.read_bytes()).get("format") for file in files] == [

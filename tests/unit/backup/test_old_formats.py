@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.backup.backup_set import BackupSet, backup_file
+from node.backup.folder.backup_set import BackupSet, backup_file
 from node.command.backup.prune import prune
 from node.command.backup.verify import verify
 from tests.support.fakes.command_cluster import Recorder

@@ -9,10 +9,10 @@ from datetime import datetime
 import msgspec
 import pytest
 
-from node.backup.backup_set import Backup, BackupSet, OnlyCopy, Saved, backup_file, file_of
-from node.backup.opening import reading, writing
-from node.backup.prune import prune_backups
-from node.backup.retention import Keep
+from node.backup.folder.backup_set import Backup, BackupSet, OnlyCopy, Saved, backup_file, file_of
+from node.backup.folder.opening import reading, writing
+from node.backup.prune.prune import prune_backups
+from node.backup.prune.retention import Keep
 from node.client.errors import CommandError, Exit
 from node.command.backup.prune import Periods, prune
 from node.command.backup.verify import verify
@@ -132,7 +132,7 @@ def test_a_damaged_last_backup_must_be_given_up_first(tmp_path):
 
 def test_a_backup_in_a_newer_format_is_not_removed_as_if_it_were_damaged(tmp_path, monkeypatch):
     with monkeypatch.context() as newer:
-        newer.setattr("node.backup.backup_set.FORMAT_MAX", 99)
+        newer.setattr("node.backup.folder.backup_set.FORMAT_MAX", 99)
         fill(tmp_path, {}, level=99)
     fill(tmp_path, {}, {})
     with pytest.raises(CommandError, match="needs a newer version"):

@@ -4,7 +4,7 @@ are."""
 from types import SimpleNamespace
 from unittest.mock import Mock
 
-from node.backup import identity
+from node.backup.restore import identity
 from node.catalog.recovery_edits import may_succeed, successor_id
 from node.catalog.repository_edits import SEGMENT_MAX
 

@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.backup_set import Backup, Saved, backup_file, file_of
-from node.backup.objects import objects_of
-from node.backup.opening import writing
-from node.backup.proof import value_in
-from node.backup.prune import remove_old
-from node.backup.retention import Keep
+from node.backup.folder.backup_set import Backup, Saved, backup_file, file_of
+from node.backup.folder.objects import objects_of
+from node.backup.folder.opening import writing
+from node.backup.folder.proof import value_in
+from node.backup.prune.prune import remove_old
+from node.backup.prune.retention import Keep
 from node.catalog.repositories import entry_tag
 from node.client.disk_map import DiskMap, TemporaryFileFailed
 from node.client.errors import CommandError

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.backup.choice import number_at
+from node.backup.folder.choice import number_at
 from node.client.errors import CommandError
 from node.client.times import given_time
 

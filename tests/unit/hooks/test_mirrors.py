@@ -7,7 +7,7 @@ import pytest
 
 from node.access.edit import HookAbsent, HookExists
 from node.access.records import RecordRefused, as_json
-from node.backup.omissions import omissions
+from node.backup.restore.omissions import omissions
 from node.catalog.restoration import Restoration
 from node.common.text.access_records import words
 from node.ports.errors import AccessRefused, ReadUnavailable

@@ -16,7 +16,7 @@ from hashlib import sha256
 from pathlib import Path
 from tempfile import SpooledTemporaryFile, TemporaryDirectory
 
-from node.backup.records import Damaged, Missing, reading_errors
+from node.backup.folder.records import Damaged, Missing, reading_errors
 from node.backup.stores.encryption import Plain
 from node.backup.stores.store import Entry, Store, Write
 from node.client.disk_map import DiskMap, disk_set, temporary_writes

@@ -28,8 +28,8 @@ from collections.abc import Collection, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import PurePosixPath
 
-from node.backup.files import Files
-from node.backup.records import Damaged, Records
+from node.backup.folder.files import Files
+from node.backup.folder.records import Damaged, Records
 from node.backup.stores.store import Store
 from node.ports.errors import BucketRefused
 

@@ -11,8 +11,8 @@ from collections.abc import Collection, Mapping
 from node.access.records import ROLES
 from node.access.unfinished import RemainingWork
 from node.answers.records import ShownRecord, ShownRule, ShownRun
-from node.backup.backup_set import BackupSet
-from node.backup.remainder import Remainder
+from node.backup.folder.backup_set import BackupSet
+from node.backup.restore.remainder import Remainder
 from node.backup.source import Source
 from node.client.patches import as_stored, difference, rules_naming
 from node.client.records import Patch, change

@@ -15,7 +15,7 @@ from dataclasses import dataclass, replace
 from datetime import UTC, datetime
 from typing import Any, Literal
 
-from node.backup.backup_set import (
+from node.backup.folder.backup_set import (
     Backup,
     BackupSet,
     Damaged,
@@ -26,8 +26,8 @@ from node.backup.backup_set import (
     backup_file,
     file_of,
 )
-from node.backup.notes import Notes
-from node.backup.proof import outline_of
+from node.backup.folder.notes import Notes
+from node.backup.folder.proof import outline_of
 from node.protocol.model.ids import RepoId
 
 Why = (

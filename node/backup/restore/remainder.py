@@ -4,9 +4,9 @@ left undone."""
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from node.backup.backup_set import Backup, BackupSet
-from node.backup.outposts import merged
-from node.backup.proof import value_of
+from node.backup.folder.backup_set import Backup, BackupSet
+from node.backup.folder.proof import value_of
+from node.backup.restore.outposts import merged
 from node.backup.source import Source
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile

@@ -6,8 +6,8 @@ from typing import Any
 
 from node.access.hooks import PREFIX, patterns_of
 from node.answers.records import ShownRecord, ShownRule
-from node.backup.backup_set import Backup
-from node.backup.hooks import has_ended
+from node.backup.folder.backup_set import Backup
+from node.backup.restore.hooks import has_ended
 from node.catalog.recovery_edits import may_succeed
 from node.catalog.repositories import Lists
 from node.protocol.model.ids import RepoId

@@ -8,9 +8,9 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.backup_set import Backup, BackupSet, Damaged, Saved, file_of, files_of
-from node.backup.files import CACHE_BYTES_MAX
-from node.backup.proof import pages_in, value_of
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, Saved, file_of, files_of
+from node.backup.folder.files import CACHE_BYTES_MAX
+from node.backup.folder.proof import pages_in, value_of
 from node.catalog.repositories import ENABLED_TAG, LIST_PREFIXES, Lists, cluster_tag
 from node.client.disk_lists import lists_of
 from node.client.disk_map import temporary_writes

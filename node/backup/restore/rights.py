@@ -31,17 +31,17 @@ from node.access.removals import Removal, Review, removed_by_all
 from node.access.ssh_keys import fingerprint_of_line
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord
-from node.backup import hooks
-from node.backup.backup_set import Backup, BackupSet
-from node.backup.identity import Identity, Relation, is_from
-from node.backup.keys import has_keys
-from node.backup.missing_rights import MissingRights
-from node.backup.notes import Notes
-from node.backup.objects import objects_of
-from node.backup.omissions import omissions
-from node.backup.owners import Owners
-from node.backup.proof import value_of
-from node.backup.protection import Protections, drop_unsupported_markers
+from node.backup.folder.backup_set import Backup, BackupSet
+from node.backup.folder.keys import has_keys
+from node.backup.folder.notes import Notes
+from node.backup.folder.objects import objects_of
+from node.backup.folder.proof import value_of
+from node.backup.restore import hooks
+from node.backup.restore.identity import Identity, Relation, is_from
+from node.backup.restore.missing_rights import MissingRights
+from node.backup.restore.omissions import omissions
+from node.backup.restore.owners import Owners
+from node.backup.restore.protection import Protections, drop_unsupported_markers
 from node.backup.source import Source
 from node.catalog.repositories import is_right
 from node.client import renames

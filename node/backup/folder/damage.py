@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import PurePosixPath
 
-from node.backup.files import Files
-from node.backup.records import Records
+from node.backup.folder.files import Files
+from node.backup.folder.records import Records
 from node.backup.stores.store import Store
 from node.ports.errors import BucketRefused
 

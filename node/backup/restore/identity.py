@@ -16,11 +16,11 @@ from functools import cached_property
 from typing import Literal
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.backup_set import Backup, BackupSet, Creation, Damaged
-from node.backup.objects import linked
-from node.backup.outposts import merged
-from node.backup.proof import base_of, value_of
-from node.backup.remainder import wanted_of
+from node.backup.folder.backup_set import Backup, BackupSet, Creation, Damaged
+from node.backup.folder.objects import linked
+from node.backup.folder.proof import base_of, value_of
+from node.backup.restore.outposts import merged
+from node.backup.restore.remainder import wanted_of
 from node.backup.source import Source
 from node.catalog.recovery_edits import may_succeed, successor_prefix
 from node.client.copies import all_copies

@@ -2,7 +2,7 @@
 
 from datetime import datetime
 
-from node.backup.backup_set import BackupSet, Damaged
+from node.backup.folder.backup_set import BackupSet, Damaged
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.times import GivenTime, in_utc

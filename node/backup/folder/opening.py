@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from pathlib import Path
 
-from node.backup.backup_set import SECRET_CHECK, BackupSet, backup_file, marker_of
 from node.backup.destination import Destination
-from node.backup.records import Damaged, Missing
+from node.backup.folder.backup_set import SECRET_CHECK, BackupSet, backup_file, marker_of
+from node.backup.folder.records import Damaged, Missing
 from node.backup.stores.directory import DirectoryStore, check_suitable
 from node.backup.stores.store import ENCRYPTED_MARKER
 from node.client.errors import CommandError, Exit

@@ -30,7 +30,8 @@ from itertools import chain, filterfalse
 from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.backup.backup_set import (
+from node.backup.destination import Destination
+from node.backup.folder.backup_set import (
     Backup,
     BackupSet,
     Creation,
@@ -40,19 +41,18 @@ from node.backup.backup_set import (
     file_of,
     large_files_of,
 )
-from node.backup.concurrency import Overtaken
-from node.backup.destination import Destination
-from node.backup.keys import save_keys
-from node.backup.losses import Losses
-from node.backup.notes import Notes
-from node.backup.objects import PointerSearch, lists_in, reached_files
-from node.backup.opening import writing
-from node.backup.outcome import BackupOutcome, LackingFile, WhyLacking
-from node.backup.proof import saved_value
-from node.backup.prune import Pruned, notices, remove_old
-from node.backup.retention import Keep, Protected
+from node.backup.folder.concurrency import Overtaken
+from node.backup.folder.keys import save_keys
+from node.backup.folder.notes import Notes
+from node.backup.folder.objects import PointerSearch, lists_in, reached_files
+from node.backup.folder.opening import writing
+from node.backup.folder.proof import saved_value
+from node.backup.prune.prune import Pruned, notices, remove_old
+from node.backup.prune.retention import Keep, Protected
+from node.backup.save.losses import Losses
+from node.backup.save.outcome import BackupOutcome, LackingFile, WhyLacking
+from node.backup.save.succession import succession_in
 from node.backup.source import Source
-from node.backup.succession import succession_in
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists, key_of
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set

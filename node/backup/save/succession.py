@@ -17,7 +17,7 @@ from datetime import UTC, datetime
 import msgspec
 
 from node.answers.recovery import ShownOrigin
-from node.backup.backup_set import (
+from node.backup.folder.backup_set import (
     Backup,
     BackupSet,
     Damaged,
@@ -26,9 +26,9 @@ from node.backup.backup_set import (
     Summary,
     backup_file,
 )
-from node.backup.identity import is_from
-from node.backup.notes import Notes
-from node.backup.objects import cluster_record
+from node.backup.folder.notes import Notes
+from node.backup.folder.objects import cluster_record
+from node.backup.restore.identity import is_from
 from node.backup.source import Source
 from node.catalog.restoration import RESTORED, Origin, Restoration, held_back
 from node.client.errors import CommandError, Exit

@@ -6,9 +6,9 @@ from dataclasses import dataclass, field, replace
 from typing import Any
 
 from node.answers.recovery import RestorationState
-from node.backup.backup_set import BackupSet
-from node.backup.identity import Relation
-from node.backup.owners import Owners
+from node.backup.folder.backup_set import BackupSet
+from node.backup.restore.identity import Relation
+from node.backup.restore.owners import Owners
 from node.client.errors import CommandError, Exit
 from node.client.restoration import takeover_advice
 from node.client.wording import counted, listed, some

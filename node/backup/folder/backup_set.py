@@ -36,13 +36,13 @@ from typing import Literal, TypeVar
 import msgspec
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
-from node.backup.concurrency import TOMBSTONE, Concurrency, Overtaken
-from node.backup.damage import DamageNotes
 from node.backup.destination import Destination
-from node.backup.files import Files
-from node.backup.files import file_of as file_of
-from node.backup.records import Damaged as Damaged
-from node.backup.records import Records, reading_errors
+from node.backup.folder.concurrency import TOMBSTONE, Concurrency, Overtaken
+from node.backup.folder.damage import DamageNotes
+from node.backup.folder.files import Files
+from node.backup.folder.files import file_of as file_of
+from node.backup.folder.records import Damaged as Damaged
+from node.backup.folder.records import Records, reading_errors
 from node.backup.stores.directory import FOLDERS, DirectoryStore
 from node.backup.stores.encryption import Encrypted, Plain
 from node.backup.stores.store import ENCRYPTED_MARKER, MARKER, MARKERS, Store

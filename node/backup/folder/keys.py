@@ -10,10 +10,10 @@ from pathlib import Path
 
 import msgspec
 
-from node.backup.backup_set import KEYS, Backup, BackupSet, Damaged, backup_file, file_of
 from node.backup.destination import Destination
-from node.backup.opening import reading
-from node.backup.records import Missing
+from node.backup.folder.backup_set import KEYS, Backup, BackupSet, Damaged, backup_file, file_of
+from node.backup.folder.opening import reading
+from node.backup.folder.records import Missing
 from node.client.errors import CommandError
 from node.crypto.invitations import Welcome
 from node.storage.files import fsync, write_private_text

@@ -12,7 +12,7 @@ import msgspec
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.backup.backup_set import Backup, BackupSet, Damaged, Outline, Saved, file_of
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, Outline, Saved, file_of
 from node.catalog.repositories import ENTRY_PREFIX
 from node.crypto.keys import read_public, verify_by
 from node.protocol.messages import SnapshotPage

@@ -11,7 +11,8 @@ from dataclasses import dataclass, field
 from itertools import islice
 from pathlib import Path
 
-from node.backup.backup_set import (
+from node.backup.destination import Destination
+from node.backup.folder.backup_set import (
     Backup,
     BackupSet,
     Damaged,
@@ -20,13 +21,12 @@ from node.backup.backup_set import (
     file_of,
     given_up_file,
 )
-from node.backup.concurrency import TOMBSTONE
-from node.backup.destination import Destination
-from node.backup.files import first_generation
-from node.backup.notes import Notes
-from node.backup.opening import reading
-from node.backup.proof import outline_of
-from node.backup.retention import Keep, Protected, protected
+from node.backup.folder.concurrency import TOMBSTONE
+from node.backup.folder.files import first_generation
+from node.backup.folder.notes import Notes
+from node.backup.folder.opening import reading
+from node.backup.folder.proof import outline_of
+from node.backup.prune.retention import Keep, Protected, protected
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.wording import SHOWN_MAX, some

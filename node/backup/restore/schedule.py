@@ -15,9 +15,9 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from node.answers.nodes import Health
-from node.backup.backup_set import Backup, BackupSet, Damaged
-from node.backup.objects import cluster_record
-from node.backup.retention import Keep
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged
+from node.backup.folder.objects import cluster_record
+from node.backup.prune.retention import Keep
 from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import BUCKET_KEY, FALLBACKS_MAX, Plan, Schedule, decode
 from node.client.errors import CommandError

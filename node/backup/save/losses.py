@@ -19,14 +19,14 @@ from itertools import chain
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.answers.records import ShownRecord
-from node.backup.backup_set import Backup, BackupSet, Damaged, Lineage, OnlyCopy, Reason
-from node.backup.identity import CONTINUING, Identity, Relation
-from node.backup.proof import value_of
-from node.backup.protection import unfinished_restore
-from node.backup.remainder import remainder, wanted_of
-from node.backup.rights import Rights, saved_records
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, Lineage, OnlyCopy, Reason
+from node.backup.folder.proof import value_of
+from node.backup.restore.identity import CONTINUING, Identity, Relation
+from node.backup.restore.protection import unfinished_restore
+from node.backup.restore.remainder import remainder, wanted_of
+from node.backup.restore.rights import Rights, saved_records
+from node.backup.save.succession import Succession
 from node.backup.source import Source
-from node.backup.succession import Succession
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError
 from node.client.repositories import SELFCHECK_REPOSITORY

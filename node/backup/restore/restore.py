@@ -15,19 +15,19 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, RecordRefused
 from node.access.removals import Review
-from node.backup.backup_set import Backup, BackupSet, Damaged, OnlyCopy
-from node.backup.choice import number_at
 from node.backup.destination import Destination
-from node.backup.identity import CONTINUING, Identity, is_from
-from node.backup.notes import Notes
-from node.backup.opening import reading
-from node.backup.owners import Owners
-from node.backup.rebuild import Rebuild, is_system
-from node.backup.report import Order, Report
-from node.backup.rights import Rights
-from node.backup.schedule import missing_schedule, restore_schedule
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy
+from node.backup.folder.choice import number_at
+from node.backup.folder.notes import Notes
+from node.backup.folder.opening import reading
+from node.backup.restore.identity import CONTINUING, Identity, is_from
+from node.backup.restore.owners import Owners
+from node.backup.restore.rebuild import Rebuild, is_system
+from node.backup.restore.report import Order, Report
+from node.backup.restore.rights import Rights
+from node.backup.restore.schedule import missing_schedule, restore_schedule
+from node.backup.save.succession import earlier_origins
 from node.backup.source import Source
-from node.backup.succession import earlier_origins
 from node.catalog.restoration import Restoration
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit

@@ -23,7 +23,7 @@ from pathlib import PurePosixPath
 
 import msgspec
 
-from node.backup.backup_set import BackupSet, Damaged
+from node.backup.folder.backup_set import BackupSet, Damaged
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Position
 

@@ -23,16 +23,16 @@ from pathlib import Path
 
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.answers.outcomes import Created
-from node.backup.backup_set import Backup, BackupSet, Damaged, backup_file, file_of
-from node.backup.identity import CONTINUING, Identity, Origin, Relation
-from node.backup.objects import lists_in, objects_of
-from node.backup.omissions import relations
-from node.backup.proof import value_of
-from node.backup.protection import other_run, unfinished_restore
-from node.backup.remainder import Remainder, remainder, temporary, wanted_of
-from node.backup.report import Order, Report
-from node.backup.retention import complete_copy
-from node.backup.rights import Rights
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, backup_file, file_of
+from node.backup.folder.objects import lists_in, objects_of
+from node.backup.folder.proof import value_of
+from node.backup.prune.retention import complete_copy
+from node.backup.restore.identity import CONTINUING, Identity, Origin, Relation
+from node.backup.restore.omissions import relations
+from node.backup.restore.protection import other_run, unfinished_restore
+from node.backup.restore.remainder import Remainder, remainder, temporary, wanted_of
+from node.backup.restore.report import Order, Report
+from node.backup.restore.rights import Rights
 from node.backup.source import Source
 from node.catalog.repositories import Lists
 from node.catalog.repository_edits import SEGMENT_MAX

@@ -3,11 +3,11 @@
 from dataclasses import dataclass
 from typing import Literal
 
-from node.backup.backup_set import Backup
 from node.backup.destination import Destination
-from node.backup.losses import LOST
-from node.backup.prune import Pruned
-from node.backup.retention import Protected
+from node.backup.folder.backup_set import Backup
+from node.backup.prune.prune import Pruned
+from node.backup.prune.retention import Protected
+from node.backup.save.losses import LOST
 from node.client.errors import CommandError, Exit
 from node.client.wording import counted, some
 from node.protocol.model.ids import Digest, RepoId

@@ -1,0 +1,1 @@
+"""Decides which backups stay, and removes the others."""

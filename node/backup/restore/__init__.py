@@ -1,0 +1,1 @@
+"""Restores a backup's repositories, accounts and rights to a cluster."""
