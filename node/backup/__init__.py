@@ -8,6 +8,9 @@
 They block, print nothing, and raise ``CommandError`` and ``NodeSilent``. Progress goes to the
 caller's ``Reporter``. Setup, mirrors and recoveries also use ``BackupSet``, ``Source`` and
 ``BackupRun``.
+
+``save``, ``restore`` and ``prune`` each hold one of these jobs, and ``verify.py`` the fourth. They
+share ``folder``, which knows what a backup folder contains, and ``stores``, which moves its bytes.
 """
 
 from node.backup.destination import DEFAULT_REGION, Destination, is_url
@@ -17,16 +20,15 @@ from node.backup.folder.keys import saved_keys
 from node.backup.folder.objects import objects_of
 from node.backup.folder.opening import is_encrypted, reading, writing
 from node.backup.probe import probe_destination
-from node.backup.prune.prune import Pruned, prune_backups
+from node.backup.prune.prune import prune_backups
 from node.backup.prune.retention import Keep
-from node.backup.restore.report import Report
 from node.backup.restore.restore import restoring
 from node.backup.save.backup import BackupRun, check_destination, make_backup
 from node.backup.save.outcome import BackupOutcome
 from node.backup.secrets import destination_with, secrets_of, storable
 from node.backup.source import Source
 from node.backup.stores.encryption import new_secret, secret_in
-from node.backup.verify import Damage, ListedBackup, Verified, gaps_of, verify_backups
+from node.backup.verify import DamagedFile, ListedBackup, gaps_of, verify_backups
 from node.storage.s3.credential_source import CredentialSource
 
 __all__ = [
@@ -36,16 +38,13 @@ __all__ = [
     "BackupRun",
     "BackupSet",
     "CredentialSource",
-    "Damage",
     "Damaged",
+    "DamagedFile",
     "Destination",
     "Keep",
     "ListedBackup",
-    "Pruned",
-    "Report",
     "Source",
     "Summary",
-    "Verified",
     "check_destination",
     "destination_with",
     "file_of",

@@ -29,7 +29,7 @@ from node.protocol.model.ids import NodeId, RepoId
 
 
 @dataclass(slots=True)
-class Damage:
+class DamagedFile:
     """Describes one damaged file, and lists the backups and repositories affected."""
 
     flaw: str
@@ -57,7 +57,7 @@ class Verified:
     backups: list[ListedBackup]
     files: int
     size_bytes: int
-    damages: Mapping[str, Damage]
+    damages: Mapping[str, DamagedFile]
     replaced: Sequence[str] = ()
     """The damaged files that have a sound copy under another name, and so do no harm."""
     is_noted: bool = True
@@ -126,7 +126,7 @@ class _Verification:
     """Reads each file only once, even if several backups refer to it."""
 
     def __init__(self, folder: BackupSet, progress: Progress) -> None:
-        self.damages: dict[str, Damage] = {}
+        self.damages: dict[str, DamagedFile] = {}
         self.corrupt: list[str] = []
         """The stored names whose content is wrong."""
         self.files = 0
@@ -244,5 +244,5 @@ class _Verification:
         return [self._note(Missing(file)) for file in needed if file not in self._good]
 
     def _note(self, error: Damaged) -> str:
-        self.damages.setdefault(error.file, Damage(error.flaw))
+        self.damages.setdefault(error.file, DamagedFile(error.flaw))
         return error.file

@@ -207,6 +207,14 @@ class Backup:
     """The number of repositories and ``contents``, so that a listing need not read the tables."""
 
     @property
+    def repository_count(self) -> int:
+        """The number of repositories, which is known even if the tables were not read."""
+        if self.counted is None:
+            return len(self.repositories)
+        count, _ = self.counted
+        return count
+
+    @property
     def contents(self) -> str:
         """A human-readable summary of the backup's contents."""
         names = (self.key_of(each) for each in self.repositories if each not in self.outposts)

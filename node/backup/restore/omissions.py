@@ -46,9 +46,10 @@ def omissions(
 ) -> Iterator[str]:
     """Yields the unrestored settings and webhooks of ``repositories``.
     ``accounts`` adds accounts, groups and all webhooks."""
-    for owner in () if accounts else sorted({name.partition("/")[0] for name in repositories}):
-        if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
-            yield f"{owner}: the rules for all of its repositories"
+    if not accounts:
+        for owner in sorted({name.partition("/")[0] for name in repositories}):
+            if saved.get(owner, {}).get("protect") and not present.get(owner, {}).get("protect"):
+                yield f"{owner}: the rules for all of its repositories"
     patterns = {pattern for name in repositories for pattern in patterns_of(name)}
     for name, record in sorted(saved.items()):
         if name.startswith(PREFIX):

@@ -66,8 +66,7 @@ def succession_in(folder: BackupSet, source: Source, reporter: Reporter) -> Succ
     latest = _latest(folder, reporter)
     if latest is None:
         return Succession()
-    count = latest.counted[0] if latest.counted else len(latest.repositories)
-    if not count or is_from(folder, latest, source):
+    if not latest.repository_count or is_from(folder, latest, source):
         return _continuation(folder, source, latest)
 
     earlier = latest.lineage or Lineage()

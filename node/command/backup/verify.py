@@ -2,7 +2,7 @@
 
 from dataclasses import asdict
 
-from node.backup import Damage, ListedBackup, Summary, gaps_of, verify_backups
+from node.backup import DamagedFile, ListedBackup, Summary, gaps_of, verify_backups
 from node.client.errors import CommandError
 from node.client.wording import megabytes, some
 from node.command.backup.destination import BackupFolder
@@ -60,7 +60,7 @@ def _verified_line(shown: ListedBackup) -> str:
     return line
 
 
-def _damage_line(file: str, damage: Damage) -> str:
+def _damage_line(file: str, damage: DamagedFile) -> str:
     numbers = ", ".join(map(str, sorted(damage.backups)))
     if numbers:
         hurts = f"it affects {', '.join(sorted(damage.repositories))} in backup {numbers}"
