@@ -32,6 +32,7 @@ from pika.exceptions import AMQPError, ConnectionOpenAborted, ConnectionWrongSta
 from node.common.backoff import Backoff
 from node.common.text.hosts import url_host
 from node.net.resolver import addresses_of, family_of
+from node.net.tls import with_usual_checks
 
 CONNECT_TIMEOUT_S = 4.0
 HANDSHAKE_TIMEOUT_S = 3.5
@@ -395,8 +396,11 @@ def address_of(url: str) -> str:
 
 def parameters_of(url: str, name: str, tls: ssl.SSLContext | None = None) -> pika.URLParameters:
     parameters = pika.URLParameters(url)
-    if tls is not None and parameters.ssl_options is not None:
-        parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
+    if parameters.ssl_options is not None:
+        if tls is None:
+            with_usual_checks(parameters.ssl_options.context)
+        else:
+            parameters.ssl_options = pika.SSLOptions(tls, parameters.host)
     parameters.heartbeat = HEARTBEAT_S
     # Do not reconnect when blocked: an alarm blocks every broker, and a new connection would look
     # healthy until it publishes.

@@ -33,6 +33,7 @@ from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
 from node.client.threads import in_threads
+from node.net.tls import unverified_context
 from node.protocol.model.reasons import Reason
 
 ANSWER_BYTES_MAX = 16 * 1024 * 1024
@@ -381,9 +382,6 @@ def _unopened(base_url: str, timeout_s: float, verify: bool | SSLContext) -> HTT
         elif verify:
             tls = trust.tls_context(base_url)
         else:
-            # A top-level import would slow down every command.
-            from node.crypto.tls import unverified_context
-
             tls = unverified_context()
         return HTTPSConnection(
             parts.hostname or "",

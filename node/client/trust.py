@@ -9,7 +9,7 @@ import ssl
 import tempfile
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache, lru_cache
+from functools import cache
 from hashlib import sha256
 from pathlib import Path
 from typing import IO
@@ -17,6 +17,7 @@ from typing import IO
 from node.client import store
 from node.client.errors import CommandError, Exit
 from node.common.text.files import decode, read_limited
+from node.net.tls import shared_context
 
 _CERTIFICATE = re.compile(
     r"-----BEGIN CERTIFICATE-----[\w\s+/=]+-----END CERTIFICATE-----", re.ASCII
@@ -108,17 +109,7 @@ def tls_context(url: str) -> ssl.SSLContext:
     # If the CA file is unreadable, the system's CAs may be enough.
     with suppress(CommandError, OSError, ValueError):
         certificates = read_ca(file) if file else ""
-    return _context(certificates)
-
-
-@lru_cache(maxsize=1)
-def _context(certificates: str) -> ssl.SSLContext:
-    """Builds the TLS context.
-    It is cached, because loading the system's authorities takes longer than a request."""
-    context = ssl.create_default_context()
-    if certificates:
-        context.load_verify_locations(cadata=certificates)
-    return context
+    return shared_context(certificates)
 
 
 def fingerprint_of(certificate: str) -> str:

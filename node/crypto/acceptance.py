@@ -10,6 +10,7 @@ from contextlib import suppress
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.crypto.tls import ServerCertificate
+from node.net.tls import trusting_only
 
 ROUND_TRIPS_MAX = 4
 _INVALID_PURPOSE = 26
@@ -21,9 +22,7 @@ def refusal_by_all(certificate: ServerCertificate, host: str) -> str:
     string."""
     validity = certificate.validity
     trusted = validity.issuer or validity.certificate
-    client = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    client.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
-    client.load_verify_locations(cadata=trusted.public_bytes(Encoding.DER))
+    client = trusting_only(trusted.public_bytes(Encoding.DER))
     return refusal_by(client, certificate, host)
 
 

@@ -7,6 +7,7 @@ from pathlib import Path
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.crypto.authority import read_certificates
+from node.net.tls import trusting_only
 
 BROKER_CA = "broker-ca.pem"
 """The name of ``amqp_ca`` in the folder of a node that ``setup`` or ``node join`` has
@@ -22,10 +23,4 @@ def broker_ca(file: Path) -> bytes:
 def broker_context(file: Path | None) -> ssl.SSLContext | None:
     """Returns a context that trusts only the file's certificates, or ``None`` without a file.
     Raises ``KeyRefused``."""
-    return None if file is None else trusting_only(broker_ca(file))
-
-
-def trusting_only(certificates: bytes) -> ssl.SSLContext:
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.load_verify_locations(cadata=certificates.decode())
-    return context
+    return None if file is None else trusting_only(broker_ca(file).decode())

@@ -19,7 +19,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey,
 from cryptography.hazmat.primitives.serialization import Encoding
 
 from node.crypto.certificates import common_name, draft, private_pem
-from node.crypto.tls import NO_CHECK_TIME, piped
+from node.crypto.tls import piped
+from node.net.tls import NO_CHECK_TIME, server_context, trusting_only
 from node.protocol.model.ids import NodeId
 
 ALPN = "gitquorum-peer/1"
@@ -55,11 +56,11 @@ class PeerTls:
         )
 
     def _build(self, keys: frozenset[str], *, server: bool) -> ssl.SSLContext:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER if server else ssl.PROTOCOL_TLS_CLIENT)
+        context = server_context() if server else trusting_only()
         context.minimum_version = ssl.TLSVersion.TLSv1_3
         context.check_hostname = False
         context.verify_mode = ssl.CERT_REQUIRED
-        context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN | NO_CHECK_TIME
+        context.verify_flags |= NO_CHECK_TIME
         context.set_alpn_protocols([ALPN])
         with piped(self._certificate) as certificate, piped(private_pem(self._key)) as private:
             assert certificate is not None, "a pipe holds at least one page"

@@ -1,4 +1,4 @@
-"""TLS: this node's certificate, and how a node checks the certificates of its peers.
+"""This node's TLS certificate.
 
 The certificate serves clients and peers on the node's one port. The certificate's files are read
 again when they change; open connections keep the old certificate.
@@ -26,13 +26,11 @@ from node.crypto.authority import CA, CA_KEY
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused
 from node.crypto.validity import Validity
+from node.net.tls import server_context
 from node.protocol.model.times import Now
 
 POLL_S = 1.0
 """The minimum interval between checks of the files."""
-
-NO_CHECK_TIME = 0x200000
-"""OpenSSL's X509_V_FLAG_NO_CHECK_TIME. Python does not define this constant."""
 
 _TOO_WEAK = {
     "EE_KEY_TOO_SMALL": "its key is too short",
@@ -123,8 +121,7 @@ class ServerCertificate:
         return tuple(state_of(file) for file in (self._certificate, self._key, ca, ca_key))
 
     def _load(self) -> tuple[ssl.SSLContext, Validity]:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        context.options |= ssl.OP_NO_RENEGOTIATION
+        context = server_context()
         try:
             x509.load_pem_x509_certificates(read_text(self._certificate, errors="replace").encode())
             with _for_openssl(self._certificate) as certificate, _for_openssl(self._key) as key:
@@ -189,24 +186,6 @@ def piped(content: bytes) -> Iterator[Path | None]:
             os.set_blocking(writer, False)
             complete = pipe.write(content) == len(content)
         yield Path(f"/dev/fd/{reader}") if complete else None
-
-
-def unverified_context() -> ssl.SSLContext:
-    """Returns a TLS context that skips certificate checks.
-    Use it only for signed messages that are public or encrypted."""
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    return context
-
-
-def peer_context() -> ssl.SSLContext:
-    """Returns the context for connections to peers, which trusts the system's CAs or
-    ``SSL_CERT_FILE``. It accepts expired certificates: messages are signed by the keys in
-    ``members``, and a missed renewal must not stop the cluster."""
-    context = ssl.create_default_context()
-    context.verify_flags |= NO_CHECK_TIME
-    return context
 
 
 def expired_on(certificate: Mapping[str, Any]) -> str:

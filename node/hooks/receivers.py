@@ -23,7 +23,7 @@ from yarl import URL
 
 from node.access.hooks import split_url
 from node.net.proxies import BadProxy, ProxyOptions, proxy_options
-from node.net.resolver import UncachedResolver
+from node.net.resolver import UncachedConnector
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
@@ -109,7 +109,7 @@ class HttpReceivers:
     def _opened(self) -> aiohttp.ClientSession:
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(force_close=True, resolver=UncachedResolver()),
+                connector=UncachedConnector(force_close=True),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 headers={
                     "Content-Type": "application/json",

@@ -17,10 +17,12 @@ from typing import Any
 import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from aiohttp.client_proto import ResponseHandler
+from aiohttp.connector import Connection
 from yarl import URL
 
 from node.net.address_cache import AddressCache, is_address
 from node.net.lookups import Addresses, Lookups
+from node.net.tls import shared_context
 
 Hints = Mapping[str, Addresses]
 """IP addresses by host name."""
@@ -51,7 +53,25 @@ def refresh(url: URL) -> None:
         ADDRESSES.refresh(url.raw_host)
 
 
-class CachingConnector(aiohttp.TCPConnector):
+class _Connector(aiohttp.TCPConnector):
+    """Checks certificates as ``tls.py`` says, where aiohttp would use Python's defaults."""
+
+    async def connect(self, req: aiohttp.ClientRequest, *args: Any, **kwargs: Any) -> Connection:
+        has_tls_proxy = req.proxy is not None and req.proxy.scheme == "https"
+        needs_default = has_tls_proxy or (req.is_ssl() and req.ssl is True)
+        if needs_default and self._ssl is True:
+            self._ssl = await asyncio.to_thread(shared_context)
+        return await super().connect(req, *args, **kwargs)
+
+
+class UncachedConnector(_Connector):
+    """Looks names up with ``UncachedResolver``."""
+
+    def __init__(self, **options: Any) -> None:
+        super().__init__(resolver=UncachedResolver(), **options)
+
+
+class CachingConnector(_Connector):
     """Connects to the last good addresses, or to the hinted ones."""
 
     def __init__(self, hints: Hints | None = None, **options: Any) -> None:

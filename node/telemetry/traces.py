@@ -13,7 +13,7 @@ from itertools import islice
 import aiohttp
 import structlog
 
-from node.net.resolver import UncachedResolver
+from node.net.resolver import UncachedConnector
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
@@ -77,7 +77,7 @@ class Traces:
         Follows no redirects, keeps no cookies, and ignores the environment's proxy."""
         timeout = aiohttp.ClientTimeout(total=TIMEOUT_S)
         async with aiohttp.ClientSession(
-            connector=aiohttp.TCPConnector(resolver=UncachedResolver()),
+            connector=UncachedConnector(),
             timeout=timeout,
             cookie_jar=aiohttp.DummyCookieJar(),
         ) as session:

@@ -5,7 +5,6 @@ before, if any. Otherwise it starts with one from the cluster's CA, and a file i
 ``doctor`` ask for the right one.
 """
 
-import ssl
 from pathlib import Path
 
 from node.command.local import authority
@@ -14,6 +13,7 @@ from node.common.text.files import read_toml
 from node.crypto.acceptance import refusal_by
 from node.crypto.certificates import OTHER_CA, issued_by_cluster
 from node.crypto.tls import ServerCertificate
+from node.net.tls import client_context
 from node.storage.files import write_private_text
 from node.storage.reset import FORMER
 
@@ -65,4 +65,4 @@ def _is_trusted_here(certificate: Path, key: Path, host: str) -> bool:
         served = ServerCertificate(certificate, key)
     except ValueError:
         return False
-    return not refusal_by(ssl.create_default_context(), served, host)
+    return not refusal_by(client_context(), served, host)

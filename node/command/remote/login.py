@@ -29,6 +29,7 @@ from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import Output
 from node.common.text.files import decode, read_limited
+from node.net.tls import trusting_only
 
 
 def _preferred_folder(context: typer.Context) -> Path | None:
@@ -127,10 +128,8 @@ def _is_issued_by(ca: str, url: str) -> bool:
     """Whether this CA alone verifies the node's certificate. Raises ``NodeSilent``."""
     if not url.startswith("https:"):
         return False
-    context = ssl.create_default_context(cadata=ca)
-    context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        with closing(connection_to(url, TIMEOUT_S, verify=context)) as connection:
+        with closing(connection_to(url, TIMEOUT_S, verify=trusting_only(ca))) as connection:
             connection.connect()
     except ssl.SSLCertVerificationError:
         return False

@@ -27,9 +27,9 @@ from node.command.machine_node import system_path
 from node.command.setup import service
 from node.command.setup.plan import Founding, Joining, Plan
 from node.command.setup.saved_services import saved_broker, saved_services
-from node.crypto.broker_tls import trusting_only
 from node.crypto.invitations import SKEW_S_MAX
 from node.net.listeners import open_listener
+from node.net.tls import trusting_only
 
 TIMEOUT_S = 5.0
 SYNCHRONIZE = "timedatectl set-ntp true (on Debian, after: apt-get install systemd-timesyncd)"
@@ -44,7 +44,7 @@ def check_machine(
     found += _inviter(plan) if isinstance(plan, Joining) else [_clock()]
     found.append(disks.writable(folder / "data" if (folder / "data").is_dir() else folder))
     if isinstance(plan, Founding) and plan.broker:
-        tls = trusting_only(plan.broker_ca) if plan.broker_ca else None
+        tls = trusting_only(plan.broker_ca.decode()) if plan.broker_ca else None
         found += [_broker(url, plan, tls) for url in split(plan.broker)]
     elif isinstance(plan, Founding) and plan.shared and not had_node:
         found += saved_broker(plan.shared, plan.node_id)

@@ -14,10 +14,11 @@ from broker.connection import address_of, split
 from node.checks.check import Check
 from node.command.setup.saved_settings import SETTINGS_OF, Service, own_prefix
 from node.config import Config
-from node.crypto.broker_tls import BROKER_CA, trusting_only
+from node.crypto.broker_tls import BROKER_CA
 from node.crypto.invitations import Welcome
 from node.membership.welcome import OWN_USER
 from node.net.proxies import BadProxy, proxy_options
+from node.net.tls import trusting_only
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import NodeId
 from node.storage.lfs.bucket import S3Bucket
@@ -60,7 +61,7 @@ def saved_broker(saved: Welcome, founder: NodeId) -> Iterator[Check]:
         yield Check("broker", "note", detail, _fix(Service.BROKER, remedy))
         return
     certificates = saved.files.get(BROKER_CA)
-    tls = trusting_only(certificates) if certificates else None
+    tls = trusting_only(certificates.decode()) if certificates else None
     for url in split(urls):
         try:
             check_broker(url, founder, tls)

@@ -22,7 +22,7 @@ from node.hooks.mirrors.advertisement import Advertisement
 from node.hooks.mirrors.lfs_batch import MALFORMED, Action, Batch, Error, object_of
 from node.hooks.receivers import failure_of, retry_after_s
 from node.net.proxies import BadProxy, proxy_options
-from node.net.resolver import UncachedResolver
+from node.net.resolver import UncachedConnector
 from node.ports.errors import NodeError
 from node.ports.mirrors import Cause, MirrorFailed, ReadFile, Remote
 from node.protocol.model.ids import Oid
@@ -231,7 +231,7 @@ class HttpTargets:
     def _opened(self) -> aiohttp.ClientSession:
         if self._session is None:
             self._session = aiohttp.ClientSession(
-                connector=aiohttp.TCPConnector(force_close=True, resolver=UncachedResolver()),
+                connector=UncachedConnector(force_close=True),
                 cookie_jar=aiohttp.DummyCookieJar(),
                 # Some hosts serve Git's protocol only to a client whose name begins like this.
                 headers={"User-Agent": "git/gitquorum", "Accept-Encoding": "identity"},

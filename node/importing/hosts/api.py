@@ -35,6 +35,7 @@ from node.client.repositories import next_page
 from node.client.rest import silence
 from node.client.urls import is_loopback
 from node.common.backoff import Backoff
+from node.net.tls import shared_context
 
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
 TIMEOUT_S = 60.0
@@ -280,7 +281,8 @@ def opened(url: str, headers: Mapping[str, str]) -> HTTPResponse:
     # This opener has no default handlers, so it returns redirects and errors as normal responses.
     opener = OpenerDirector()
     opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
-    opener.add_handler(HTTPSHandler() if url.startswith("https:") else HTTPHandler())
+    is_encrypted = url.startswith("https:")
+    opener.add_handler(HTTPSHandler(context=shared_context()) if is_encrypted else HTTPHandler())
     with _network_errors(url):
         response: HTTPResponse = opener.open(
             Request(url, None, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S

@@ -23,6 +23,7 @@ from botocore.awsrequest import AWSRequest  # type: ignore[import-untyped]
 from yarl import URL
 
 from node.net.proxies import BadProxy, proxy_options
+from node.net.tls import shared_context
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.storage.s3.connections import BucketConnector, while_progressing
 from node.storage.s3.credentials import BucketCredentials
@@ -248,12 +249,10 @@ def _network_errors() -> Iterator[None]:
 def _trusting(ca: str) -> ssl.SSLContext | bool:
     if not ca:
         return True
-    context = ssl.create_default_context()
     try:
-        context.load_verify_locations(cadata=ca)
+        return shared_context(ca)
     except ssl.SSLError as error:
         raise BucketFailed("a certificate in SSL_CERT_FILE is damaged") from error
-    return context
 
 
 def _listed(entry: Fields) -> Listed:

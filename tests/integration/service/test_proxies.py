@@ -8,7 +8,6 @@ from base64 import b64encode
 from contextlib import suppress
 from datetime import timedelta
 
-import aiohttp
 import pytest
 import pytest_asyncio
 from aiohttp import web
@@ -78,9 +77,7 @@ def tls(tmp_path, monkeypatch):
     """Returns a server's context for the host ``login.test``, which resolves to loopback and which
     clients trust."""
     certificate, key = certify(tmp_path, timedelta(days=1), "login.test")
-    monkeypatch.setattr(
-        aiohttp.connector, "_SSL_CONTEXT_VERIFIED", ssl.create_default_context(cafile=certificate)
-    )
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificate))
     resolve = socket.getaddrinfo
     monkeypatch.setattr(
         socket, "getaddrinfo", lambda _, *rest, **more: resolve("127.0.0.1", *rest, **more)

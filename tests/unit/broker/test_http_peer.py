@@ -10,8 +10,9 @@ from pathlib import Path
 import pytest
 
 from broker.http_peer import CONNECTIONS, REFUSAL_BYTES_MAX, Dropped, HttpPeer
-from node.crypto.tls import ServerCertificate, peer_context
+from node.crypto.tls import ServerCertificate
 from node.net.dialer import Dialer
+from node.net.tls import peer_context
 from node.ports.errors import NoAnswer, PeerUnreachable
 from tests.support.in_process.stalls import ignore_stalls
 from tests.support.values.certificates import certify
