@@ -443,10 +443,12 @@ def secret_of(given: Iterable[str], *, basic: bool = False) -> str:
             return rest.strip()
         if basic and scheme.lower() == "basic":
             try:
-                user, _, password = b64decode(rest.strip(), validate=True).decode().partition(":")
+                pair = b64decode(rest.strip(), validate=True)
             except ValueError:
                 pass
             else:
+                # The user name may be in any encoding. Only the token counts, which is ASCII.
+                user, _, password = pair.decode(errors="replace").partition(":")
                 user_is_token = user.startswith("gqt_") and len(user) > len(password)
                 if password == "x-oauth-basic" or user_is_token:
                     password = ""

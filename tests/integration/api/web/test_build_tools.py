@@ -13,7 +13,7 @@ WEB = "ada/web"
 
 
 def basic(pair):
-    return {"Authorization": f"Basic {b64encode(pair.encode()).decode()}"}
+    return {"Authorization": f"Basic {b64encode(pair.encode('latin-1')).decode()}"}
 
 
 async def test_revision_names_resolve_as_they_do_in_git(tmp_path):
@@ -71,7 +71,7 @@ async def test_a_token_is_accepted_in_every_authorization_format(tmp_path):
         )
         forms = [
             basic(pair.format(ada.token))
-            for pair in ("ci:{}", ":{}", "{}:", "{}:x-oauth-basic", "{}:x")
+            for pair in ("ci:{}", "büro:{}", ":{}", "{}:", "{}:x-oauth-basic", "{}:x")
         ]
         forms += [
             {"Authorization": f"token {ada.token}"},
