@@ -63,7 +63,7 @@ from node.common.text.access_records import shown_change
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.names import check_owner
+from node.protocol.model.names import FULL_NAME_LENGTH_MAX, check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.routing import to_first_voter
@@ -87,7 +87,8 @@ OneAccount = Annotated[
 ]
 Wikis = Annotated[bool, Query(description="Let the wikis of the changed repositories follow.")]
 OneRecord = Annotated[
-    str | None, Query(max_length=129, description="Show only the record with this name.")
+    str | None,
+    Query(max_length=FULL_NAME_LENGTH_MAX, description="Show only the record with this name."),
 ]
 RoleLimit = Annotated[
     int | None, Query(ge=1, le=PAGE_MAX, description="The maximum number of items. Default: all.")

@@ -17,13 +17,13 @@ from node.access.ssh_keys import Key
 from node.access.tokens import Token
 from node.answers.access import CredentialUse, LastUsePage
 from node.facade import Service
-from node.protocol.model.names import RepositoryName, check_owner
+from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName, check_owner
 
 Holder = Annotated[
     str,
     Query(
         alias="for",
-        max_length=129,
+        max_length=FULL_NAME_LENGTH_MAX,
         description="An account, or a repository: owner/name.",
         examples=["alice/project"],
     ),

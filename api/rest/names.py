@@ -28,7 +28,7 @@ from node.answers.outcomes import Unsettled
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName
 from node.service.admin.notes import changes_in
 from node.service.repositories.names import TRASH_DAYS_MAX
 
@@ -58,7 +58,7 @@ _TO = {
     "type": "string",
     "pattern": REPO_ID_PATTERN,
     "not": REPO_ID_NOT,
-    "maxLength": 129,
+    "maxLength": FULL_NAME_LENGTH_MAX,
     "description": "The new name.",
 }
 _KEEP = {

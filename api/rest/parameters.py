@@ -22,12 +22,12 @@ from api.freshness import (
 )
 from api.problems import problem
 from node.config import CONSISTENCY_SCHEMAS
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import OWNER_LENGTH_MAX, REPOSITORY_LENGTH_MAX, RepositoryName
 
 NAME_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"
-REPO_PATTERN = r"^[A-Za-z0-9._][A-Za-z0-9._-]{0,63}$"
+REPO_PATTERN = r"^[A-Za-z0-9._][A-Za-z0-9._-]{0,99}$"
 NAME_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?$"}
-REPO_ID_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}/[A-Za-z0-9._][A-Za-z0-9._-]{0,63}$"
+REPO_ID_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,63}/[A-Za-z0-9._][A-Za-z0-9._-]{0,99}$"
 REPO_ID_NOT = {"pattern": r"\.\.|\.([gG][iI][tT]|[lL][oO][cC][kK])?(/|$)"}
 TXN_PATTERN = r"^[A-Za-z0-9][A-Za-z0-9._-]{0,127}$"
 KEY_PATTERN = r"^[!-~]{1,128}$"
@@ -36,21 +36,29 @@ PAGE_MAX = 1000
 HISTORY_PAGE_MAX = 256
 
 
-def _name_schema(what: str, pattern: str = NAME_PATTERN) -> dict[str, Any]:
+def _name_schema(what: str, pattern: str, length_max: int) -> dict[str, Any]:
     return {
         "description": what,
-        "json_schema_extra": {"pattern": pattern, "not": NAME_NOT, "maxLength": 64},
+        "json_schema_extra": {"pattern": pattern, "not": NAME_NOT, "maxLength": length_max},
     }
 
 
 async def repository_name(
     request: Request,
-    owner: Annotated[str, Path(examples=["alice"], **_name_schema("Owner of the repository."))],
+    owner: Annotated[
+        str,
+        Path(
+            examples=["alice"],
+            **_name_schema("Owner of the repository.", NAME_PATTERN, OWNER_LENGTH_MAX),
+        ),
+    ],
     repo: Annotated[
         str,
         Path(
             examples=["project"],
-            **_name_schema("Name of the repository, in any case.", REPO_PATTERN),
+            **_name_schema(
+                "Name of the repository, in any case.", REPO_PATTERN, REPOSITORY_LENGTH_MAX
+            ),
         ),
     ],
 ) -> RepositoryName:

@@ -27,7 +27,12 @@ from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName
-from node.protocol.model.names import RESTORE_KEY_PREFIX, RepositoryName, check_writable_ref
+from node.protocol.model.names import (
+    FULL_NAME_LENGTH_MAX,
+    RESTORE_KEY_PREFIX,
+    RepositoryName,
+    check_writable_ref,
+)
 from node.protocol.model.object_format import ObjectFormat
 from node.service.repositories.fork import Forked
 
@@ -61,11 +66,12 @@ CREATE_BODY = {
             "type": "string",
             "pattern": REPO_ID_PATTERN,
             "not": REPO_ID_NOT,
-            "maxLength": 129,
+            "maxLength": FULL_NAME_LENGTH_MAX,
             "description": (
                 "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
                 "'_' or '-', without '..', and not ending in .git, .lock or a dot. From cluster "
-                "level 2, the name may also begin with '.' or '_'. Names are case-insensitive."
+                "level 2, the name may also begin with '.' or '_', and from level 8 it may have "
+                "100 characters. Names are case-insensitive."
             ),
         },
         "head": {
@@ -91,7 +97,7 @@ CREATE_BODY = {
                     "type": "string",
                     "pattern": REPO_ID_PATTERN,
                     "not": REPO_ID_NOT,
-                    "maxLength": 129,
+                    "maxLength": FULL_NAME_LENGTH_MAX,
                 },
                 {"type": "null"},
             ],

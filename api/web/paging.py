@@ -14,11 +14,11 @@ from urllib.parse import urlencode
 from api.web import page_request
 from api.web.page_request import PageRequest
 from node.access import parts
+from node.protocol.model.names import FULL_NAME_LENGTH_MAX
 
 Row = TypeVar("Row")
 
 SUFFIX = "_from"
-NAME_LENGTH_MAX = 129
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class Listed(Generic[Row]):
 def start_of(req: PageRequest, name: str) -> str:
     """Returns the name at which the viewer wants the list ``name`` to begin.
     Only names of owners are in lower case."""
-    start = req.query(name + SUFFIX).strip()[:NAME_LENGTH_MAX]
+    start = req.query(name + SUFFIX).strip()[:FULL_NAME_LENGTH_MAX]
     return start if name == "tokens" or start.startswith("/") else start.lower()
 
 

@@ -233,7 +233,7 @@ def check_pattern(pattern: str) -> str:
         return check_owner(pattern[:-2]) if pattern.endswith("/*") else check_repo_id(pattern)
     except NameRefused as error:
         raise NameRefused(
-            f"invalid pattern {pattern[:130]!r}: must be like acme/web, acme/* or *, in lower case"
+            f"invalid pattern {pattern[:200]!r}: must be like acme/web, acme/* or *, in lower case"
         ) from error
 
 

@@ -77,6 +77,8 @@ class Feature(Enum):
     TOKEN_REMOVAL = 7, "removing job tokens a week after they have expired"
     COMPRESSED_BACKFILL = 7, "compressing old history while a node still downloads it"
 
+    LONG_NAMES = 8, "repository names of up to 100 characters"
+
     def __init__(self, level: int, description: str) -> None:
         self.level = level
         self.description = description

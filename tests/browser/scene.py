@@ -15,7 +15,7 @@ from tests.support.waiting import wait
 SCRIPT = "<img src=x onerror=alert(1)>\"'><script>alert(2)<script>"
 BIDI = "access\u202e\u2066txt.exe"
 LONG = "W" * 200
-HOSTILE = f"{'m' * 64}/{'W' * 64}"
+HOSTILE = f"{'m' * 64}/{'W' * 100}"
 HOSTILE_BRANCH = f"<script>alert(3)</script>\u202e{'W' * 120}"
 
 MIRRORS = "/-/push-mirrors"

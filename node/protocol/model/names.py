@@ -57,8 +57,15 @@ RESTORE_HEADER = "X-Gitquorum-Restore"
 """Marks the uploads of ``gitquorum restore``, which may exceed the limits on size. Only a cluster
 admin gains anything by it."""
 
+REPOSITORY_LENGTH_MAX = 100
+"""The longest name of a repository, without its owner. This is GitHub's limit."""
+OWNER_LENGTH_MAX = 64
+FULL_NAME_LENGTH_MAX = OWNER_LENGTH_MAX + len("/") + REPOSITORY_LENGTH_MAX
+_SHORT_NAME_LENGTH_MAX = 64
+"""The longest name of a repository without ``Feature.LONG_NAMES``."""
+
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
-_REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,63}")
+_REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,99}")
 """An owner's name cannot begin with a dot, because the node keeps its own folders next to the
 owners' folders."""
 _NODE_ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
@@ -169,7 +176,7 @@ def _check_segment(what: str, text: str) -> None:
 def _check_repository(text: str) -> None:
     if not _REPOSITORY.fullmatch(text):
         raise BadRepositoryName(
-            "repository must be 1 to 64 letters, digits, '.', '_' or '-', and not begin with '-'"
+            "repository must be 1 to 100 letters, digits, '.', '_' or '-', and not begin with '-'"
         )
     _check_dots("repository", text)
     if text.startswith((".", "_")):
@@ -257,7 +264,17 @@ def check_deletable_ref(text: str) -> RefName:
 
 def name_allowed_at(name: str, level: int) -> bool:
     """Whether a cluster at ``level`` can store this valid ``owner/name``."""
-    return Feature.MORE_NAMES.allowed_at(level) or not ("/." in name or "/_" in name)
+    return not _refusal_at(name, level)
+
+
+def _refusal_at(name: str, level: int) -> str:
+    short = name.partition("/")[2]
+    if len(short) > _SHORT_NAME_LENGTH_MAX and not Feature.LONG_NAMES.allowed_at(level):
+        what = f"a name of more than {_SHORT_NAME_LENGTH_MAX} characters"
+        return Feature.LONG_NAMES.refusal(what, level)
+    if short.startswith((".", "_")):
+        return Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level)
+    return ""
 
 
 def check_ref_level(ref: str, level: int) -> None:
@@ -268,10 +285,8 @@ def check_ref_level(ref: str, level: int) -> None:
 
 def check_name_level(name: str, level: int) -> None:
     """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
-    if not name_allowed_at(name, level):
-        raise BadRepositoryName(
-            Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level)
-        )
+    if refusal := _refusal_at(name, level):
+        raise BadRepositoryName(refusal)
 
 
 def check_node_id(text: str) -> NodeId:

@@ -24,7 +24,15 @@ from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.state import AccessState
 from node.catalog.dropped_parts import dropped_by
 from node.catalog.nodes import NODES_KEY, encode_nodes
-from node.catalog.repositories import COMPLETE, ENABLED, TRASH_DAYS, Listing, Lists, cluster_tag
+from node.catalog.repositories import (
+    COMPLETE,
+    ENABLED,
+    TRASH_DAYS,
+    Listing,
+    Lists,
+    cluster_tag,
+    key_of,
+)
 from node.catalog.repository_edits import Tags, listed
 from node.membership.upgrade import UpgradeRefused
 from node.peers.catalog import Edit
@@ -33,7 +41,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
-from node.protocol.model.names import RepositoryName
+from node.protocol.model.names import RepositoryName, check_name_level
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
@@ -123,7 +131,10 @@ class ListWriter:
         unused: UnusedKey | None = None,
     ) -> Outcome:
         """Write ``tags`` atomically.
-        The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
+        The outcome is REJECTED if a tag's current value differs from the value in ``old``.
+        Raises ``BadRepositoryName`` if the cluster's level does not allow a name in the list."""
+        for name in filter(None, map(key_of, tags)):
+            check_name_level(name, self._storage.journal.levels.current.active)
         refs = self._access.refs
         # Otherwise it is rejected.
         if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):

@@ -1,5 +1,5 @@
-"""Runs every operation that copies or removes data on an unusual repository: ``ada/.GitHub``, which
-has nonstandard refs."""
+"""Runs every operation that copies or removes data on an unusual repository: its name begins with a
+dot and has 100 characters, and it has nonstandard refs."""
 
 import json
 import os
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.cluster, pytest.mark.slow]
 
 @pytest.mark.long
 def test_unusual_names_and_refs_survive_gc_fork_mirror_import_and_restore(ssh, work, tmp_path):
-    name = "ada/.GitHub"
+    name = "ada/.GitHub".ljust(len("ada/") + 100, "x")
     logo = os.urandom(1000)
     assert ssh.post(1, "/repos", {"repo_id": name}).ok
     track(work, logo=logo)

@@ -284,7 +284,7 @@ def test_an_import_plan_refuses_invalid_or_colliding_names() -> None:
         "acme/a/b",
         "acme/A-b",
         "acme/-x",
-        f"acme/{'x' * 65}",
+        f"acme/{'x' * 101}",
         "acme/yarn.lock",
     ]
     naming = Naming(Host(GITLAB, "https://h", "https://h/api/v4", "acme"), "team", ["OLD/*"])

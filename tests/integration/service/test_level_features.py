@@ -6,9 +6,12 @@ import pytest
 from node.access.hooks import Hook
 from node.access.records import check_level, name_of, tag_of
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused, RepositoryName, check_writable_ref
 from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import NAME, OPERATOR, A, B, simulated
+from tests.support.in_process.names import Client, committed
+from tests.support.in_process.runtime import NAME, OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.in_process.site import site
 
 ADVICE = "gitquorum upgrade finalize"
@@ -26,6 +29,26 @@ async def test_repository_names_with_a_leading_dot_or_underscore_need_cluster_le
         await cluster[A].service.upgrade.finalize(3)
         await cluster.create(A, name)
         assert (await cluster.read(B, name)).name == text
+
+
+@simulated
+async def test_a_name_of_more_than_64_characters_needs_cluster_level_8(monkeypatch):
+    long = f"acme/{'x' * 100}"
+    async with InProcessCluster(trash_days=7) as cluster:
+        client = Client(cluster)
+        committed(await client.create("acme/web"))
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Feature.LONG_NAMES, "level", HIGHEST + 1)
+            with pytest.raises(NameRefused, match=ADVICE):
+                await client.create(long)
+            with pytest.raises(NameRefused, match=ADVICE):
+                await client.rename("acme/web", long)
+        assert long not in repr(cluster.network.log)
+
+        committed(await client.create(long))
+        committed(await client.delete(long))
+        committed(await client.rename("acme/web", long))
+        assert (await client.resolve(long)).key == "acme/web"
 
 
 @simulated

@@ -21,7 +21,8 @@ from node.protocol.model.names import (
 
 
 @pytest.mark.parametrize(
-    "text", ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 64]
+    "text",
+    ["alice/project", "A/b", "0/9", "a/.github", "a/_infra", "a.b-c_d/e.f", "a/" + "x" * 100],
 )
 def test_valid_repository_names_are_accepted(text: str) -> None:
     assert str(RepositoryName.parse(text)) == text
@@ -45,7 +46,7 @@ def test_valid_repository_names_are_accepted(text: str) -> None:
         "a/b.GIT",
         "a/b.lock",
         "a.git/b",
-        "a/" + "x" * 65,
+        "a/" + "x" * 101,
         "a b/c",
         "a/b\n",
         "ä/b",

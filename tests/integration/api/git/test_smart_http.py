@@ -293,7 +293,7 @@ INVALID_REQUESTS: list[tuple[str, str, list[tuple[str, str]], int]] = [
     ("GET", "/-bad/project.git/info/refs?service=git-upload-pack", [], 422),
     ("GET", "/alice/a..b.git/info/refs?service=git-upload-pack", [], 422),
     ("GET", "/alice/a.git.git/info/refs?service=git-upload-pack", [], 422),
-    ("GET", f"/alice/{'x' * 65}.git/info/refs?service=git-upload-pack", [], 422),
+    ("GET", f"/alice/{'x' * 101}.git/info/refs?service=git-upload-pack", [], 422),
     ("GET", "/alice/ü.git/info/refs?service=git-upload-pack", [], 422),
     ("GET", "/nothing", [], 404),
     (

@@ -157,7 +157,7 @@ async def test_a_malformed_key_is_422(app: Any, service: FakeService, key: str) 
         "-a/b",
         "a/b c",
         "ä/b",
-        "a/" + "b" * 65,
+        "a/" + "b" * 101,
         "a/b\x00",
         "a\\b/c",
         "a/b\n",
