@@ -50,6 +50,9 @@ bucketSecret: ""
 # none, istio or linkerd. With a mesh, nodes speak plain HTTP and its proxies encrypt.
 mesh: none
 
+# true: the pods ask for no user or group ID, as OpenShift demands. false: they run as 10001. Choose before you install.
+platformAssignsUser: false
+
 # DoNotSchedule requires a zone label on every Kubernetes node.
 zoneSpread: ScheduleAnyway
 

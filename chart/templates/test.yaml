@@ -29,7 +29,9 @@ spec:
   tolerations: {{ toJson .Values.tolerations }}
   securityContext:
     runAsNonRoot: true
+    {{- if not .Values.platformAssignsUser }}
     runAsUser: 10001
+    {{- end }}
     seccompProfile: {type: RuntimeDefault}
   containers:
     - name: test

@@ -190,6 +190,10 @@ def check_values(release):
         "value": f"{mount['mountPath']}/credentials",
     } in pod["containers"][0]["env"]
     assert {"name": "bucket", "secret": {"secretName": "s3"}} in pod["volumes"]
+    assert pod["securityContext"]["runAsUser"] == 10001
+    assigned = run("helm", "template", "git", *release.options, "--set=platformAssignsUser=true")
+    assert "runAsUser" not in assigned
+    assert "fsGroup:" not in assigned
     own = ["git", "git.dev", "git.dev.svc", "git.dev.svc.cluster.local"]
     assert release.settings()["host_names"] == own
     assert (
