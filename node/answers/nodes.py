@@ -107,6 +107,7 @@ class Pulse(TypedDict, total=False):
         "last_repair": "",
         "maintenance": "",
         "encrypted": True,
+        "in_memory": False,
         "pre_receive": "",
         "backup_age_s": 31_400,
         "backups": [EXAMPLES["ScheduledBackup"]],
@@ -177,6 +178,9 @@ class Health(Pulse, total=False):
         bool | None,
         Default(None),
         "Whether data_dir lies on an encrypted disk (LUKS, fscrypt). Null if the node cannot tell.",
+    ]
+    in_memory: Annotated[
+        bool, Default(False), "Whether data_dir lies on a tmpfs, which a reboot empties."
     ]
     pre_receive: Annotated[
         str, Default(""), "SHA-256 of the program that may refuse pushes, or why it cannot be read."

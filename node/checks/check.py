@@ -13,6 +13,7 @@ Compared = Literal[
     "history_whole",
     "hook_key",
     "hook_targets",
+    "in_memory",
     "lfs_missing",
     "lfs_store",
     "lfs_store_problem",

@@ -17,6 +17,7 @@ def of_health(statuses: Reports) -> list[Check]:
         settings_apply,
         ssh_open,
         disks_encrypted,
+        data_on_disks,
         history,
         clocks_agree,
         large_files,
@@ -87,6 +88,20 @@ def open_to_network(statuses: Reports) -> list[Check]:
         )
         for is_open, nodes in by_answer(statuses, "open_to_network").items()
         if is_open
+    ]
+
+
+def data_on_disks(statuses: Reports) -> list[Check]:
+    nodes = by_answer(statuses, "in_memory").get(True)
+    if not nodes:
+        return []
+    return [
+        Check(
+            "durability",
+            "note",
+            f"data_dir is on a tmpfs, so a reboot or a power cut erases the data of {nodes}",
+            "see: gitquorum manual reference/deployment#move-the-data-to-another-disk",
+        )
     ]
 
 

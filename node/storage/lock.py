@@ -5,6 +5,7 @@ The lock file is never deleted, and contains the last owner's pid. The pid is us
 message.
 """
 
+import errno
 import fcntl
 import os
 from pathlib import Path
@@ -36,9 +37,7 @@ class DataDirectoryLock:
             data_dir.mkdir(parents=True, exist_ok=True)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
-            raise StorageError(
-                f"data directory {data_dir} cannot be used: {error.strerror}"
-            ) from error
+            raise StorageError(_unusable(data_dir, error)) from error
         try:
             fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError as error:
@@ -77,6 +76,28 @@ def _holder(descriptor: int) -> int | None:
     """Returns the pid in the lock file, or ``None`` if the holder has not written it yet."""
     text = os.pread(descriptor, 20, 0).decode("ascii", "replace").strip()
     return int(text) if text.isascii() and text.isdigit() else None
+
+
+def _unusable(data_dir: Path, error: OSError) -> str:
+    """Explains the error. systemd's sandbox makes other folders read-only, closed or absent."""
+    real = Path(os.path.realpath(data_dir))
+    is_linked = real != data_dir.absolute()
+    shown = f"{data_dir}, which leads to {real}," if is_linked else str(data_dir)
+    cause = error.strerror
+    if error.errno == errno.EEXIST and not os.path.exists(real):
+        cause = "that folder does not exist"
+    problem = f"data directory {shown} cannot be used: {cause}"
+
+    is_service = "INVOCATION_ID" in os.environ
+    is_below_home = real.is_relative_to("/home") or real.is_relative_to("/root")
+    may_be_hidden = is_below_home or not os.path.exists(real)
+    if not is_service or not (error.errno == errno.EROFS or may_be_hidden):
+        return problem
+    lines = f"BindPaths={real}" + (" and ProtectHome=tmpfs" if is_below_home else "")
+    return (
+        f"{problem}; if the folder is mounted and writable, systemd keeps the node out of it: "
+        f"run 'systemctl edit gitquorum', and add {lines} below [Service]"
+    )
 
 
 def _in_use(data_dir: Path, holder: int | None) -> str:

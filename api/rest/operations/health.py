@@ -170,6 +170,7 @@ def health_of(service: Service, state: NodeState, sample: Sample) -> Health:
         last_repair=state.last_repair,
         maintenance=state.maintenance,
         encrypted=sample.encrypted,
+        in_memory=sample.in_memory,
         pre_receive=sample.pre_receive,
         backup_age_s=oldest_age_s(backups),
         backups=backups,

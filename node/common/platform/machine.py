@@ -19,6 +19,7 @@ import psutil
 from node.common.platform.encryption import encrypted
 from node.common.platform.operator_files import unsaved
 from node.common.platform.system import SystemClock
+from node.common.platform.volumes import is_in_memory
 from node.common.tasks import Supervisor
 from node.config import Config
 
@@ -38,6 +39,8 @@ class Sample:
     """The SHA-256 of the pre-receive program, or an error message if it is unreadable.
     Empty if no program is configured."""
     rescued: int = 0
+    in_memory: bool = False
+    """Whether ``data_dir`` lies on a tmpfs."""
 
 
 class Sampler:
@@ -81,6 +84,7 @@ def read_sample(config: Config) -> Sample:
         encrypted=_encrypted(config.data_dir),
         pre_receive=_fingerprint(config.pre_receive) if config.pre_receive else "",
         rescued=len(unsaved(config.data_dir)),
+        in_memory=is_in_memory(config.data_dir),
     )
 
 
