@@ -447,28 +447,28 @@ class Connection(HttpToolsProtocol):
         if is_large and (more or not _is_peers_own(cycle.scope)):
             self._bulk.lend()
         if isinstance(piece, Stored) or (more and self._bulk.lent):
-            piece = await self._send_in_thread(cycle, piece)
-            message = {"type": "http.response.body", "body": piece, "more_body": more}
+            await self._send_in_thread(cycle, piece)
+            message = {"type": "http.response.body", "body": b"", "more_body": more}
         await send(message)
         self.transport.uncork()
 
-    async def _send_in_thread(self, cycle: RequestResponseCycle, piece: bytes | Stored) -> bytes:
+    async def _send_in_thread(self, cycle: RequestResponseCycle, piece: bytes | Stored) -> None:
         """Sends a piece, and waits for the client. Aborts the response if the piece's file is
-        closed meanwhile. Returns the bytes that are left for uvicorn to send.
+        closed meanwhile.
 
-        That is the last byte of a response with a length. A client that has it sends its next
-        request, so the application must be able to end the response without waiting again.
+        There is no wait after the last byte of a response with a length. A client that has it sends
+        its next request, so the application must be able to end the response at once.
         """
         size = len(piece)
         if not size or cycle.scope["method"] == "HEAD":
-            return b""
+            return
         async with self._connections.sending:
             await asyncio.sleep(0)
         if isinstance(piece, Stored) and piece.file.closed:
             self.transport.abort()
         if cycle.disconnected or self.transport.is_closing():
             cycle.disconnected = True
-            return b""
+            return
         fits = cycle.chunked_encoding or size <= cycle.expected_content_length
         if cycle.response_complete or not fits:
             raise RuntimeError("the response has no room for this piece")
@@ -482,11 +482,13 @@ class Connection(HttpToolsProtocol):
             cycle.expected_content_length -= size
             self._bulk.send(piece)
         else:
-            cycle.expected_content_length = 1
+            cycle.expected_content_length = 0
             most, last = _split_last_byte(piece)
             self._bulk.send(most)
         await self.flow.drain()
-        return last
+        if last:
+            self._bulk.lend()  # the end of the request may have taken the connection back
+            self._bulk.send(last, last=True)
 
     # ------------------------------------------------------------ refusals
 

@@ -3,14 +3,16 @@
     socket ── TlsTransport ── BulkLayer ── HTTP      usually
     socket ────── Pump ────── BulkLayer ── HTTP      from ``lend`` until ``take_back``
 
-The connection changes hands only when its current user has no unsent output. While it is lent, the
-socket's transport neither reads nor writes, so the layers below get no events. The TLS state is
-therefore never used by two threads at once. HTTP sees an ordinary transport throughout.
+``holder.py`` has the states. While a pump has the connection, the socket's transport neither reads
+nor writes, so the layers below get no events. The TLS state is therefore never used by two threads
+at once. HTTP sees an ordinary transport throughout.
 """
 
 import asyncio
+from enum import Enum, auto
 from typing import Any
 
+from node.net.bulk.holder import TRANSITIONS, Change, Holder
 from node.net.bulk.piece_size import BYTES_MAX
 from node.net.bulk.pump import Output, Pump
 from node.ports.stored import Stored
@@ -23,6 +25,22 @@ QUEUED_BYTES_MAX = 128 * 1024
 """Above this much output for a pump, the protocol is paused."""
 
 
+class _Input(Enum):
+    OPEN = auto()
+    REQUESTED = auto()
+    """The pump has been asked for a piece."""
+    ENDED = auto()
+    """The protocol knows that the other side has stopped sending."""
+
+
+class _Output(Enum):
+    OPEN = auto()
+    ENDING = auto()
+    """``write_eof`` was called. It takes effect when the event loop has the connection."""
+    CLOSING = auto()
+    """``close`` was called. It takes effect when the event loop has the connection."""
+
+
 class BulkLayer(asyncio.Protocol, asyncio.Transport):
     """The protocol of the layer below, and the transport of ``protocol``."""
 
@@ -32,47 +50,60 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
         self._input_bytes_max = input_bytes_max
         self._inner: asyncio.Transport
         self.lent = False
-        """Whether a pump has the connection or is about to get it, and is meant to keep it."""
+        """Whether a large body is under way, so that a pump should have the connection."""
+        self._holder = Holder.LOOP
         self._pump: Pump | None = None
-        self._returning = False
-        """Whether the pump has been told to finish."""
+        """Set while the holder is ``PUMP`` or ``RETURNING``."""
+        self._input = _Input.OPEN
+        self._output = _Output.OPEN
         self._backlog: list[Output] = []
         """The output that was written while the connection was changing hands."""
         self._queued_bytes = 0
         """The output since a pump last had none."""
-        self._input_requested = False
         self._reading_paused = False
         self._writing_paused = False
-        self._open_after_eof: bool | None = None
-        self._ending = False
-        self._closing = False
         self._error: Exception | None = None
 
     # ------------------------------------------------------------ changing hands
 
     def lend(self) -> None:
-        if not (self.lent or self._ending or self.is_closing()):
+        if not self.lent and self._accepts_output:
             self.lent = True
-            self._hand_over_soon()
+            self._follow_demand()
 
     def take_back(self) -> None:
         """Returns the connection to the event loop as soon as its output is written."""
-        self.lent = False
-        if self._pump is not None and not self._returning:
-            self._returning = True
+        if self.lent:
+            self.lent = False
+            self._follow_demand()
+
+    def _follow_demand(self) -> None:
+        self._change(Change.WANTED if self.lent or self._backlog else Change.UNWANTED)
+
+    def _change(self, change: Change) -> None:
+        before = self._holder
+        self._holder = TRANSITIONS[before][change]
+        if self._holder is before:
+            return
+        if self._holder is Holder.LENDING:
+            self._start_pump_soon()
+        elif self._pump is not None and self._holder is Holder.RETURNING:
             self._pump.finish()
+        elif self._pump is not None and self._holder is not Holder.PUMP:
+            self._pump.close()
+            self._pump = None
+            if self._input is _Input.REQUESTED:
+                self._input = _Input.OPEN
 
-    @property
-    def _direct(self) -> bool:
-        return not (self.lent or self._pump or self._backlog)
-
-    def _hand_over_soon(self) -> None:
+    def _start_pump_soon(self) -> None:
         """The layer below may be among the callers, and use the TLS state after this returns."""
-        asyncio.get_running_loop().call_soon(self._hand_over)
+        asyncio.get_running_loop().call_soon(self._start_pump)
 
-    def _hand_over(self) -> None:
+    def _start_pump(self) -> None:
         inner = self._inner
-        if self._direct or self._pump or inner.is_closing() or inner.get_write_buffer_size():
+        if self._holder is not Holder.LENDING:
+            return
+        if inner.is_closing() or inner.get_write_buffer_size():
             return
         inner.pause_reading()
         descriptor = inner.get_extra_info("socket").fileno()
@@ -82,18 +113,23 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
         except OSError as error:
             self._fail(error)
             return
+        self._change(Change.PUMP_STARTED)
         self._pump.write(self._backlog)
         self._backlog.clear()
-        self._input_requested = False
         self._read_on()
-        if not self.lent:
-            self.take_back()
+        self._follow_demand()
 
-    def _close_pump(self) -> None:
-        if self._pump is not None:
-            self._pump.close()
-        self._pump = None
-        self._returning = False
+    def _end_output(self) -> None:
+        """Carries out ``close`` or ``write_eof`` if the event loop has the connection."""
+        if self._holder is not Holder.LOOP or self._inner.is_closing():
+            return
+        if self._output is _Output.CLOSING:
+            self._inner.close()
+        elif self._output is _Output.ENDING:
+            try:
+                self._inner.write_eof()
+            except OSError as reset:
+                self._fail(reset)
 
     def _fail(self, error: Exception) -> None:
         self._error = error
@@ -102,14 +138,15 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ the pump's events
 
     def on_input(self, data: bytes) -> None:
-        self._input_requested = False
+        if self._input is _Input.REQUESTED:
+            self._input = _Input.OPEN
         if self.is_closing():
             return
         try:
             if data:
                 self.data_received(data)
-            elif not self.eof_received():
-                self.close()
+            else:
+                self.eof_received()
         except Exception as error:
             self._fail(error)
             raise
@@ -127,19 +164,12 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
         if self._inner.is_closing():
             return
 
-        self._close_pump()
-        if not self._direct:
-            self._hand_over()
-            return
+        self._change(Change.PUMP_STOPPED)
+        self._follow_demand()
         self._read_on()
-        self._resume_protocol()
-        if self._closing:
-            self._inner.close()
-        elif self._ending:
-            try:
-                self._inner.write_eof()
-            except OSError as reset:
-                self._fail(reset)
+        if self._holder is Holder.LOOP:
+            self._resume_protocol()
+            self._end_output()
 
     # ------------------------------------------------------------ the socket's events
 
@@ -151,7 +181,7 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
         self._protocol.connection_made(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
-        self._close_pump()
+        self._change(Change.LOST)
         self._backlog.clear()
         self._protocol.connection_lost(exc or self._error)
 
@@ -159,9 +189,12 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
         self._protocol.data_received(data)
 
     def eof_received(self) -> bool:
-        if self._open_after_eof is None:
-            self._open_after_eof = bool(self._protocol.eof_received())
-        return self._open_after_eof
+        """Returns true, because this layer closes the connection if the protocol wants that."""
+        if self._input is not _Input.ENDED:
+            self._input = _Input.ENDED
+            if not self._protocol.eof_received():
+                self.close()
+        return True
 
     def pause_writing(self) -> None:
         if not self._writing_paused:
@@ -169,8 +202,8 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
             self._protocol.pause_writing()
 
     def resume_writing(self) -> None:
-        if not self._direct:
-            self._hand_over_soon()
+        if self._holder is Holder.LENDING:
+            self._start_pump_soon()
         if not self._backlog:
             self._resume_protocol()
 
@@ -183,29 +216,30 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     # ------------------------------------------------------------ the protocol's transport
 
     def write(self, data: bytes | bytearray | memoryview) -> None:
-        if not self._direct:
+        if self._holder is not Holder.LOOP:
             self.send(bytes(data))
-        elif not self.is_closing():  # after an abort, the thread may still have the TLS state
+        elif not self.is_closing():
             self._inner.write(data)
 
-    def send(self, *pieces: Output) -> None:
-        """Writes to a lent connection without copying.
-        A file must stay open until the protocol is resumed."""
-        if self._ending or self.is_closing():
-            return
-        assert not self._direct, "the connection is not lent"
+    def send(self, *pieces: Output, last: bool = False) -> None:
+        """Writes to a lent connection without copying. A file must stay open until the protocol is
+        resumed. The ``last`` bytes of a message do not pause the protocol."""
         size = sum(map(len, pieces))
-        if not size:
+        if not size or not self._accepts_output:
             return
-        if self._pump is None or self._returning:
-            self._backlog += pieces
-        else:
+        assert self._holder is not Holder.LOOP, "the connection is not lent"
+        if self._pump is not None and self._holder is Holder.PUMP:
             self._pump.write(pieces)
+        else:
+            self._backlog += pieces
         self._queued_bytes += size
         has_file = any(isinstance(piece, Stored) for piece in pieces)
-        # A single byte never pauses: a server ends its response with one, and must not wait then.
-        if has_file or (self._queued_bytes > QUEUED_BYTES_MAX and size > 1):
+        if has_file or (self._queued_bytes > QUEUED_BYTES_MAX and not last):
             self.pause_writing()
+
+    @property
+    def _accepts_output(self) -> bool:
+        return self._output is _Output.OPEN and not self._inner.is_closing()
 
     def get_write_buffer_size(self) -> int:
         unsent = self._pump.unsent_bytes if self._pump else self._inner.get_write_buffer_size()
@@ -224,33 +258,31 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
             return
         if self._pump is None:
             self._inner.resume_reading()
-        elif not self._input_requested and self._open_after_eof is None:
-            self._input_requested = True
+        elif self._input is _Input.OPEN:
+            self._input = _Input.REQUESTED
             self._pump.read()
 
     def can_write_eof(self) -> bool:
         return True
 
     def write_eof(self) -> None:
-        self._ending = True
-        self.take_back()
-        if self._direct and not self.is_closing():
-            self._inner.write_eof()
+        if self._output is _Output.OPEN:
+            self._output = _Output.ENDING
+            self.take_back()
+            self._end_output()
 
     def close(self) -> None:
-        if self.is_closing():
-            return
-        self._closing = True
-        self.take_back()
-        if self._direct:
-            self._inner.close()
+        if not self.is_closing():
+            self._output = _Output.CLOSING
+            self.take_back()
+            self._end_output()
 
     def abort(self) -> None:
-        self._close_pump()
+        self._change(Change.LOST)
         self._inner.abort()
 
     def is_closing(self) -> bool:
-        return self._closing or self._inner.is_closing()
+        return self._output is _Output.CLOSING or self._inner.is_closing()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
         return self._inner.get_extra_info(name, default)
