@@ -15,6 +15,9 @@ THREADS_MAX = min(max((os.cpu_count() or 1) - 1, 1), 4)
 """One core is left for the node's loop. More than four threads would keep it from the interpreter's
 lock, which a part of each transfer needs."""
 
+TURN_BYTES = 1024**2
+"""How much a transfer moves before the next one in its thread has a turn."""
+
 INPUT_BYTES = 8 * 1024**2
 """The transfers that gather input divide this much memory, within the following two limits."""
 SHARE_BYTES_MIN = 128 * 1024
@@ -35,7 +38,7 @@ class Lease:
     def __init__(self, descriptor: int) -> None:
         """Chooses the thread with the fewest transfers. Raises ``OSError``."""
         self._home = asyncio.get_running_loop()
-        self._closed = False
+        self.closed = False
         self.descriptor = os.dup(descriptor)
         with _lock:
             if len(_leases) < THREADS_MAX:
@@ -51,21 +54,26 @@ class Lease:
 
     def in_thread(self, function: Callable[..., object], *args: object) -> None:
         """Schedules a call in the transfer thread. Calls run in order."""
-        assert not self._closed
+        assert not self.closed
         self.loop.call_soon_threadsafe(function, *args)
 
     def close(self) -> None:
         """Closes the descriptor after the calls that are scheduled. Idempotent."""
-        if not self._closed:
+        if not self.closed:
             self.in_thread(self._close)
-            self._closed = True
+            self.closed = True
 
     # ------------------------------------------------------------ in the transfer thread
 
     def on_loop(self, function: Callable[..., object], *args: object) -> None:
-        """Schedules a call on the node's loop, unless that has ended. Calls run in order."""
-        with suppress(RuntimeError):
-            self._home.call_soon_threadsafe(function, *args)
+        """Schedules a call on the node's loop. Calls run in order, and none follows ``close``."""
+
+        def call() -> None:
+            if not self.closed:
+                function(*args)
+
+        with suppress(RuntimeError):  # the node's loop has ended
+            self._home.call_soon_threadsafe(call)
 
     def share_bytes(self) -> int:
         """Counts this transfer among those that gather input, and returns how much it may hold."""
