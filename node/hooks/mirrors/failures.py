@@ -8,11 +8,16 @@ failed alone. Two budgets limit the waste, and an accepted push uses neither:
 - The budget of pushes limits the number of failed attempts.
 - The budget of bytes limits how often refused history is uploaded, under whichever ref.
 
+A host reports a locked ref or an incident of its own in the same form as a rule. So a refusal
+counts as lasting only when it has been repeated, and the ref that met it first is tried again soon.
+Those attempts leave the reserve of bytes to a rewrite, unless another ref has already used it.
+
 Only the sender remembers this. Another node, or a changed record, begins afresh.
 """
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 from math import inf
 from os.path import commonprefix
 
@@ -23,6 +28,8 @@ from node.protocol.model.ids import ZERO_OID, Digest, Oid
 PAUSE_S_MIN = 10.0
 PAUSE_S_MAX = 1800.0
 """Also the time in which the budget of bytes allows one upload of all refused history."""
+REFUSALS_TO_LAST = 3
+"""A refusal of new history counts as lasting when it has been seen this often."""
 SMALL_BYTES = 16 * 1024
 """A push of this size costs little more than an empty one, so it counts only as a push."""
 PUSHES_MAX = 32
@@ -46,6 +53,12 @@ class FailedRef:
     group: str = ""
     """Refs with the same value are tried together. It is the name of the first of them."""
     attempts: int = 0
+    refusals: int = 0
+    """The attempts whose cause was not transient."""
+    refused_at: float = inf
+    """When the first of those ended."""
+    has_new_history: bool = False
+    """Whether its first attempt repeated nothing that had been refused under another ref."""
     is_alone: bool = False
     """Whether it has failed by itself, so that the error is certainly its own."""
     refused: Oid = ZERO_OID
@@ -65,6 +78,14 @@ class FailedRef:
     def is_transient(self) -> bool:
         """Whether it has failed by itself, for a cause that usually ends without a person."""
         return self.is_alone and self.error is not None and self.error.cause.is_transient
+
+    @property
+    def may_pass(self) -> bool:
+        """Whether it has failed by itself, with a refusal that does not count as lasting yet."""
+        if not self.is_alone or self.error is None or self.is_transient or self.is_rewritten:
+            return False
+        is_too_large = self.error.status == HTTPStatus.REQUEST_ENTITY_TOO_LARGE
+        return self.has_new_history and self.refusals < REFUSALS_TO_LAST and not is_too_large
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,6 +180,12 @@ class Failures:
         for failed in self._split(sorted(errors), attempt.began_at):
             error = errors[failed.write]
             is_same_outage = failed.is_transient and error.cause.is_transient
+            is_paid_for = is_same_outage or (failed.may_pass and self._has_reserve(now))
+            if not failed.attempts:
+                failed.has_new_history = not attempt.repeated_share
+            if not error.cause.is_transient:
+                failed.refusals += 1
+                failed.refused_at = min(failed.refused_at, now)
             failed.error = error
             failed.is_rewritten = False
             failed.attempts += 1
@@ -170,7 +197,7 @@ class Failures:
                 failed.size_bytes = attempt.size_bytes
                 failed.missing = attempt.missing
                 failed.again_at = now + _pause_s_of(failed, error, now)
-            if failed.is_large and not is_same_outage:
+            if failed.is_large and not is_paid_for:
                 self._spend_bytes(attempt.repeated_share, now)
         is_for_file = any(error.file for error in errors.values())
         self._spend_pushes(SEARCH_COST if is_for_file else 1, now)
@@ -178,7 +205,11 @@ class Failures:
     def on_file_failed(self, error: MirrorFailed, path: str, began_at: float, now: float) -> None:
         assert error.file
         earlier = self.files.get(error.file)
-        first_at = earlier.first_at if earlier else began_at
+        is_outage = error.cause.is_transient
+        if earlier and (is_outage or not earlier.error.cause.is_transient):
+            first_at = earlier.first_at
+        else:
+            first_at = began_at if is_outage else now
         again_at = now + _pause_s(error, now - first_at)
         self.files[error.file] = FailedFile(error, path, first_at, again_at)
         self._spend_pushes(1, now)
@@ -192,11 +223,16 @@ class Failures:
             return False
         if not failed.is_large:
             return is_head or self.has_pushes(now)
-        if failed.is_transient:
+        if failed.is_transient or (failed.may_pass and failed.refusals == 1):
             return True
         # Retries leave one upload for the default branch, and for refs that may be acceptable.
-        reserve_s = PAUSE_S_MAX if is_head or failed.is_rewritten or not own_error else 0.0
-        return self._bytes_full_at <= now + reserve_s
+        may_be_acceptable = failed.may_pass or failed.is_rewritten or not own_error
+        if is_head or may_be_acceptable:
+            return self._has_reserve(now)
+        return self._bytes_full_at <= now
+
+    def _has_reserve(self, now: float) -> bool:
+        return self._bytes_full_at <= now + PAUSE_S_MAX
 
     def _split(self, writes: Sequence[RefWrite], now: float) -> list[FailedRef]:
         """Records sorted writes as two groups."""
@@ -248,11 +284,12 @@ def _pause_s(error: MirrorFailed, failing_s: float) -> float:
 
 
 def _pause_s_of(failed: FailedRef, error: MirrorFailed, now: float) -> float:
-    failing_s = now - failed.first_at
     if error.file:
         return 0.0  # the file has its own pause
     if not error.cause.is_transient:
-        return PAUSE_S_MAX if failed.is_large else _pause_s(error, failing_s)
+        is_costly = failed.is_large and not failed.may_pass
+        return PAUSE_S_MAX if is_costly else _pause_s(error, now - failed.refused_at)
+    failing_s = now - failed.first_at
     return _pause_s(error, failing_s) if failed.is_large else min(1 + failing_s, PAUSE_S_MAX)
 
 

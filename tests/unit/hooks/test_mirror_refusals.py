@@ -124,6 +124,53 @@ async def test_a_first_amend_that_removes_the_secret_arrives_at_once(ref):
     assert not mirror.behind
 
 
+@pytest.mark.parametrize("refs", [[MAIN], [TOPIC], [TOPIC, "refs/tags/v1"]])
+@pytest.mark.parametrize("size_bytes", [100, MB])
+@simulated
+async def test_a_mirror_is_current_within_30_s_of_each_passing_refusal(refs, size_bytes):
+    mirror = Mirrored()
+    for _ in range(5):
+        mirror.host.protected = set(refs)
+        tip = mirror.commit(refs[0], size_bytes)
+        for ref in refs[1:]:
+            mirror.put(ref, tip)
+        await mirror.run(1)
+        assert mirror.behind
+        mirror.host.accept_everything()
+        await mirror.run(29)
+        assert not mirror.behind
+
+
+@pytest.mark.parametrize("file_bytes", [0, MB])
+@simulated
+async def test_a_first_refusal_after_server_errors_is_not_taken_for_a_lasting_one(file_bytes):
+    mirror = Mirrored()
+    host = mirror.host
+    host.is_broken = True
+    mirror.commit(MAIN, MB, file_bytes=file_bytes)
+    await mirror.run(300)
+    host.is_broken = False
+    host.protected.add(MAIN)
+    host.file_bytes_max = 0
+    while host.refusals.keys() == {"broken"}:
+        await mirror.run(1)
+    host.accept_everything()
+    await mirror.run(30)
+    assert not mirror.behind
+
+
+@simulated
+async def test_the_pause_grows_while_a_refusal_is_repeated():
+    mirror = Mirrored()
+    mirror.host.protected.add(MAIN)
+    mirror.commit(MAIN, MB)
+    uploads = []
+    for until_s in (5, 30, 300, 1800, HOUR_S):
+        await mirror.run(until_s - mirror.host.now)
+        uploads.append(mirror.host.refusals.total())
+    assert uploads == [1, 2, 3, 3, 4]
+
+
 @pytest.mark.parametrize("file_bytes", [0, MB])
 @simulated
 async def test_the_delay_after_server_errors_is_no_longer_than_they_have_lasted(file_bytes):
