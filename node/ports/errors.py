@@ -14,6 +14,7 @@ NodeError
 │   ├── ListUnreadable          the list of repositories, or its index, is damaged
 │   ├── BucketFailed            the bucket for large files does not answer, or refuses
 │   │   └── BucketUnavailable   a retry may succeed
+│   │       └── DeliveryFailed  the server has broken off its answer, or reports its own error
 │   └── DiskRefused             the disk is full or failing; no promise depends on the write
 │       ├── DiskFull            it works again once there is space
 │       ├── DiskFailed          earlier writes may be lost as well
@@ -230,6 +231,15 @@ class BucketRefused(BucketFailed):
 
 class BucketUnavailable(BucketFailed):
     """The bucket does not answer, or is overloaded. A retry may succeed."""
+
+
+class DeliveryFailed(BucketUnavailable):
+    """The server has broken off its answer, or reports an internal error. If that recurs for only
+    one object, the server's copy of it is probably damaged."""
+
+    def __init__(self, message: str, received_bytes: int = 0) -> None:
+        super().__init__(message)
+        self.received_bytes = received_bytes
 
 
 class FileRefused(NodeError):

@@ -25,12 +25,13 @@ Not guaranteed: a deletion that the bucket carries out long after its retry was 
 import secrets
 from collections import Counter
 from collections.abc import Collection, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import PurePosixPath
 
 from node.backup.folder.files import Files
 from node.backup.folder.records import Damaged, Records
 from node.backup.stores.store import Store
+from node.client.errors import CommandError
 from node.ports.errors import BucketRefused
 
 TOMBSTONE = b"removed\n"
@@ -53,8 +54,13 @@ class Concurrency:
         """Learns which files are condemned. The files are listed after that, so a list that has
         disappeared in between hides nothing."""
         for name in self._named(".condemned"):
-            with suppress(Damaged):
+            try:
                 condemned = self._records.read(name).decode(errors="replace").split()
+            except Damaged as error:
+                if error.file in self._store.unreadable:
+                    advice = "if no prune is running, delete that object, and run it again"
+                    raise CommandError(f"{error}; {advice}") from error
+            else:
                 self._files.unusable.update(dict.fromkeys(condemned, True))
         self._store.refresh()
 

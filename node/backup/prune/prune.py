@@ -124,14 +124,11 @@ class _Pruning:
             for number in kept:
                 self._add_needed(backup_file(number))
         except Damaged as error:
-            options = " ".join(f"--give-up {each}" for each in (*self._give_up, number))
-            advice = (
-                f"to remove backup {number}, run: "
-                f"gitquorum backup prune {folder.quoted} {keep.options} {options}"
-            )
+            advice = self._how_to_remove(number, keep)
             raise CommandError(
                 f"{error}; see: gitquorum backup verify {folder.quoted}; {advice}"
             ) from error
+        self._check_readable(keep)
         removed = [number for number in self._numbers if number not in kept]
         self._unneeded = DiskMap(int, self._find_unneeded())
         manifests = set(map(backup_file, removed))
@@ -141,6 +138,28 @@ class _Pruning:
         )
         last_copies = _last_copies(folder, removed)
         return Pruned(removed, kept, reasons, last_copies, len(self._unneeded), size_bytes)
+
+    def _how_to_remove(self, number: int, keep: Keep) -> str:
+        options = " ".join(f"--give-up {each}" for each in (*self._give_up, number))
+        return (
+            f"to remove backup {number}, run: "
+            f"gitquorum backup prune {self._folder.quoted} {keep.options} {options}"
+        )
+
+    def _check_readable(self, keep: Keep) -> None:
+        """An object that the bucket does not deliver may hold a reason to keep a backup. It counts
+        as lost only if its backup is given up, or a verification has noted it too."""
+        folder = self._folder
+        manifests = {folder.records.stored_name(backup_file(each)): each for each in self._numbers}
+        for name in sorted(folder.store.unreadable):
+            number = manifests.get(name)
+            if number is not None and number not in self._give_up:
+                advice = self._how_to_remove(number, keep)
+            elif name.startswith("files/") and name not in folder.stored.suspected:
+                advice = f"first run: gitquorum backup verify {folder.quoted}"
+            else:
+                continue
+            raise CommandError(f"the bucket cannot deliver {name}, so nothing is removed; {advice}")
 
     def _not_given_up(self) -> list[int]:
         folder = self._folder
@@ -248,8 +267,9 @@ class _Pruning:
                     self._add_needed(claim)
             except NewerFormat:
                 raise
-            except Damaged:
-                continue
+            except Damaged as error:
+                if error.file in folder.store.unreadable:
+                    raise
         folder.store.refresh()
         for number in folder.numbers():
             try:

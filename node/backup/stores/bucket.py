@@ -8,6 +8,7 @@ The bucket must be strongly consistent, as S3 is: a listing shows every write th
 """
 
 import asyncio
+import random
 import re
 import secrets
 import threading
@@ -15,12 +16,14 @@ from collections import deque
 from collections.abc import Coroutine, Iterator
 from concurrent.futures import Future
 from contextlib import closing, contextmanager, suppress
+from functools import partial
 from io import BytesIO
 from typing import Any, TypeVar
 
 from node.backup.destination import Destination
 from node.backup.folder.concurrency import Overtaken
 from node.backup.stores.store import MARKERS, Entry, Write
+from node.backup.stores.unreadable import FailingRead
 from node.client.disk_map import DiskMap
 from node.client.progress import Progress, request_reporter
 from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable
@@ -35,6 +38,8 @@ PARTS_MAX = 9000
 PARTS_AT_ONCE = 4
 RETRY_PAUSES_S = (0.2, 1.0, 3.0, 6.0, 12.0)
 OUTAGE_S = 600.0
+OTHERS_TRIED_MAX = 3
+"""How many other objects are tried to see whether the bucket works, since those may be damaged."""
 
 Result = TypeVar("Result")
 
@@ -53,6 +58,7 @@ class BucketStore:
         credentials = BucketCredentials(destination.credentials, "--s3-credentials", "set new ones")
         retries = Retries(RETRY_PAUSES_S, OUTAGE_S, Progress(request_reporter()).report)
         self._client = S3Client(address, credentials, retries)
+        self.unreadable: set[str] = set()
         self._sizes: DiskMap[str, int] | None = None
         self._loop = _Loop()
 
@@ -115,14 +121,36 @@ class BucketStore:
 
     async def _range(self, name: str, start: int) -> Fields:
         wanted = f"bytes={start}-{start + PART_BYTES - 1}"
+        key = self._prefix + name
+        read = FailingRead(partial(self._delivers_another, name))
         try:
-            return await self._client.call("GetObject", Key=self._prefix + name, Range=wanted)
+            return await self._client.call(
+                "GetObject", on_failure=read.on_failure, Key=key, Range=wanted
+            )
+        except OSError:
+            self.unreadable.add(name)
+            raise
         except BucketRefused as error:
             if error.status == 416:  # an empty object has no first byte
                 return {"Body": b""}
             if error.code == "NoSuchKey":
                 raise FileNotFoundError(name) from error
             raise
+
+    async def _delivers_another(self, failing: str) -> bool:
+        """A listing or an empty object would prove nothing, because those come from the index."""
+        try:
+            page = await self._client.call("ListObjectsV2", retry=False, Prefix=self._prefix)
+        except BucketFailed:
+            return False
+        known = {self._prefix + name for name in (failing, *self.unreadable)}
+        listed = [each["Key"] for each in page.get("Contents", ()) if each.get("Size")]
+        others = [key for key in listed if key not in known]
+        for key in random.sample(others, min(len(others), OTHERS_TRIED_MAX)):
+            with suppress(BucketFailed):
+                await self._client.call("GetObject", retry=False, Key=key, Range="bytes=0-0")
+                return True
+        return False
 
     @contextmanager
     def creating(self, name: str, size_bytes: int, *, retry: bool = True) -> Iterator[Write]:

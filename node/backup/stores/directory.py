@@ -25,6 +25,7 @@ class DirectoryStore:
     is_shared = False
 
     def __init__(self, path: Path) -> None:
+        self.unreadable: set[str] = set()
         self._path = path
         self._partial = path / "partial" / "file"
 

@@ -1,7 +1,7 @@
 """What backups need from a directory or a bucket.
 
 A directory's methods raise ``OSError``, and a bucket's ``BucketFailed``. In both, a missing name
-raises ``FileNotFoundError``.
+raises ``FileNotFoundError``, and an entry that alone cannot be read another ``OSError``.
 """
 
 from collections.abc import Callable, Iterator
@@ -27,6 +27,9 @@ class Entry:
 class Store(Protocol):
     is_shared: bool
     """Whether other commands may change the store at the same time (``concurrency.py``)."""
+    unreadable: set[str]
+    """The names that a bucket has failed to deliver. They count as damaged, but a part of the
+    server may only be down, so nothing may be deleted because of what they might not say."""
 
     def markers(self) -> list[str]:
         """Returns those of ``MARKERS`` that exist."""

@@ -24,7 +24,7 @@ from yarl import URL
 
 from node.net.proxies import BadProxy, proxy_options
 from node.net.tls import shared_context
-from node.ports.errors import BucketFailed, BucketUnavailable
+from node.ports.errors import BucketFailed, BucketUnavailable, DeliveryFailed
 from node.storage.s3.connections import BucketConnector, while_progressing
 from node.storage.s3.credentials import BucketCredentials
 from node.storage.s3.operations import BucketAddress, Fields, Operations
@@ -39,6 +39,7 @@ PIECE_BYTES = 256 * 1024
 _NOTHING = sha256().hexdigest()
 
 Body = bytes | AsyncIterator[bytes] | None
+OnFailure = Callable[[BucketUnavailable], Awaitable[None]]
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,8 +111,16 @@ class S3Client:
             await asyncio.sleep(_jittered(pause_s))
         return await send()
 
-    async def call(self, operation: str, *, retry: bool = True, **parameters: Any) -> Fields:
-        """Returns the operation's result. The request may have taken effect more than once."""
+    async def call(
+        self,
+        operation: str,
+        *,
+        retry: bool = True,
+        on_failure: OnFailure | None = None,
+        **parameters: Any,
+    ) -> Fields:
+        """Returns the operation's result. The request may have taken effect more than once.
+        ``on_failure`` sees each transient error, and may end the retries by raising."""
         request = self._operations.request(operation, parameters)
         request.headers["X-Amz-Content-SHA256"] = "UNSIGNED-PAYLOAD" if request.data else _NOTHING
         if request.data or request.method == "PUT":
@@ -120,9 +129,11 @@ class S3Client:
             request.headers["Content-MD5"] = b64encode(checksum.digest()).decode()
             request.headers["Content-Length"] = str(len(request.data))
         once = partial(self._call_once, operation, parameters.get("Key", ""), request)
-        return await (self._repeated(once) if retry else once(SILENCE_S))
+        return await (self._repeated(once, on_failure) if retry else once(SILENCE_S))
 
-    async def _repeated(self, once: Callable[[float], Awaitable[Fields]]) -> Fields:
+    async def _repeated(
+        self, once: Callable[[float], Awaitable[Fields]], on_failure: OnFailure | None
+    ) -> Fields:
         retries = self._retries
         pauses_s = list(retries.pauses_s)
         silence_s = SILENCE_S
@@ -133,6 +144,8 @@ class S3Client:
             except BucketUnavailable as error:
                 if isinstance(error.__cause__, aiohttp.ClientConnectorCertificateError):
                     raise
+                if on_failure:
+                    await on_failure(error)
                 if retries.outage_s and self._has_answered:
                     # aiohttp's subclass means that no connection was made.
                     if type(error.__cause__) is TimeoutError:
@@ -274,7 +287,12 @@ async def _content(
 ) -> bytes:
     content = bytearray()
     while len(content) <= ANSWER_BYTES_MAX:
-        piece = await answer.content.read(PIECE_BYTES)
+        try:
+            piece = await answer.content.read(PIECE_BYTES)
+        except aiohttp.ClientPayloadError as error:
+            received_bytes = answer.content.total_bytes
+            said = f"the bucket breaks off its answer after {received_bytes:,} bytes"
+            raise DeliveryFailed(said, received_bytes) from error
         if not piece:
             break
         content += piece

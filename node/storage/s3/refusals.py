@@ -4,7 +4,7 @@ import re
 from dataclasses import dataclass
 
 from node.common.text.printable import printable
-from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable
+from node.ports.errors import BucketFailed, BucketRefused, BucketUnavailable, DeliveryFailed
 
 MESSAGE_LENGTH_MAX = 400
 TRANSIENT_STATUSES = (408, 429, 500, 502, 503, 504)
@@ -68,7 +68,7 @@ class Refusal:
         # After a conflict, the upload must begin again with its first part.
         is_upload_lost = status == 409 and self.operation == "CompleteMultipartUpload"
         if is_transient and not is_upload_lost:
-            return BucketUnavailable(said)
+            return DeliveryFailed(said) if status == 500 else BucketUnavailable(said)
         advice = self.advice or _ADVICE.get(self.code)
         return BucketRefused(f"{said}: {advice}" if advice else said, status, self.code)
 
