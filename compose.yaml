@@ -41,20 +41,16 @@ x-node: &node
 
 x-rabbitmq: &rabbitmq
   image: ${RABBITMQ_IMAGE:-rabbitmq:4-management}
-  # The Erlang cookie is the cluster's secret; it has to belong to the image's own user, whichever number that has. Then what
-  # the image does by itself, or (Debian's package) the server as that user, where it hears SIGTERM.
-  # Erlang reserves memory for every file it might open, and an engine may allow a thousand million of them. A broker of the
-  # broker cluster also takes its part in quorum queues that were made before it was there (by the first broker's definitions,
-  # or while its volume was lost); two that do so at once stand in each other's way, hence several tries. Brokers of 3.10 that start
-  # in the same moment may crash each other once (feature flags), and Compose gives up on what waits for the first one: so the
-  # others wait for it, 20 s at most, because after a crash of all it may be waiting for them.
   entrypoint:
     - /bin/sh
     - -euc
     - |
+      # The cluster's secret must belong to the image's own user, whichever number that has.
       install -o rabbitmq -g rabbitmq -m 400 /run/gitquorum/erlang.cookie /var/lib/rabbitmq/.erlang.cookie
+      # Erlang reserves memory for every file that it may open, and an engine may allow a billion.
       [ "$$(ulimit -n)" -le 65536 ] 2>/dev/null || ulimit -n 65536
       if grep -q ^cluster_formation /etc/rabbitmq/conf.d/90-gitquorum.conf; then
+        # Join the quorum queues that were made without this broker. Two brokers that try at once may both fail.
         (
           export HOME=/var/lib/rabbitmq PATH="$$PATH:/usr/lib/rabbitmq/bin"
           for pause in 5 5 5 5 10 10 20 20 40 60; do
@@ -63,12 +59,15 @@ x-rabbitmq: &rabbitmq
             rabbitmq-queues grow "rabbit@$$(hostname)" all --vhost-pattern '^gitquorum$$' --quiet || true
           done
         ) &
+        # Brokers of 3.10 that start together may crash each other. So wait for the first, but only for 20 s,
+        # because after a crash of all it may be waiting for this one.
         tries=10
         while [ "$$(hostname)" != rabbitmq ] && [ "$$tries" -gt 0 ] && ! timeout 2 bash -c 'exec 3<>/dev/tcp/rabbitmq/5672'; do
           sleep 2; tries=$$((tries - 1))
         done 2>/dev/null
       fi
       if command -v docker-entrypoint.sh >/dev/null; then exec docker-entrypoint.sh rabbitmq-server; fi
+      # Debian's package has no entry point. Run the server as its user, where it receives SIGTERM.
       export HOME=/var/lib/rabbitmq
       exec setpriv --reuid rabbitmq --regid rabbitmq --init-groups /usr/lib/rabbitmq/bin/rabbitmq-server
   init: true

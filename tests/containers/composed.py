@@ -55,6 +55,10 @@ class Composed:
         """Runs ``docker compose …`` in the project's folder."""
         return run([*self._command, *arguments], self._environment(), self.folder, timeout_s, ok)
 
+    def shell(self, script: str) -> Ran:
+        """Runs commands in the project's folder, and stops at the first that fails."""
+        return run(["sh", "-ec", script], self._environment(), self.folder, UP_TIMEOUT_S)
+
     def _environment(self) -> Mapping[str, str]:
         kept = {
             name: value

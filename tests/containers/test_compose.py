@@ -10,9 +10,11 @@ import pytest
 import yaml
 
 from node.client.rest import NodeSilent, request
+from tests.browser.management_ui import watch
 from tests.containers.composed import Composed
 from tests.containers.containers import init_compose
 from tests.containers.engine import BUILD_TIMEOUT_S, ROOT, Engine, compose_commands, docker
+from tests.support import readme
 from tests.support.cluster.harness import Work, git, run
 from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
@@ -164,6 +166,29 @@ def test_a_compose_cluster_works_from_start_to_removal(
 
         project("down", "--volumes")
         assert project.left() == ""
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("compose", VARIANTS[-1].values, indirect=True)
+def test_the_readmes_commands_start_a_cluster_whose_messages_can_be_watched(
+    compose: str, engine: Engine, image: str, tmp_path: Path
+) -> None:
+    """The files of ``init`` are made first, so that the project has free ports and a name of its
+    own. The README's ``init`` then keeps them."""
+    (tmp_path / ".venv").symlink_to(ROOT / ".venv")
+    *_, commands, _tests = readme.blocks()
+    with Composed(engine, image, compose, tmp_path) as project:
+        project.shell("\n".join(commands).replace("docker compose", compose))
+        project.wait_writable()
+        name = project.create("alice/demo")
+        work = Work.init(tmp_path / "work")
+        work.commit("first")
+        kinds = watch(
+            f"http://127.0.0.1:{project.settings['GITQUORUM_MANAGEMENT_PORT']}",
+            project.operator(),
+            lambda: work.git("push", project.url(1, name), "HEAD:main"),
+        )
+        assert {"prepare", "vote", "commit"} <= set(kinds)
 
 
 def check_ssh(project: Composed, name: str, tip: str, folder: Path) -> None:

@@ -13,16 +13,21 @@ The test differs from a first run only in these ways:
   to the test's folder.
 """
 
+import json
 import os
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from broker.topology import OPERATOR
 from node.command.local.home import FOLDER, METRICS_ABOVE, SSH_ABOVE
 from node.command.local.rabbitmq import server_script
 from tests import ROOT
-from tests.support import guides
+from tests.browser.chromium import CHROMIUM, MISSING
+from tests.browser.management_ui import watch
+from tests.support import guides, readme
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range, run
 from tests.support.transcript import GITCONFIG, Comparer, Shell, steps
 from tests.support.values.ssh import need, new_key, put_ssh, ssh_command
@@ -46,7 +51,7 @@ def clone(tmp_path: Path) -> Iterator[Path]:
     new_key(keys / "id_ed25519")
     put_ssh(tmp_path / "bin", ssh_command(keys, "id_ed25519"))
     for entry in ROOT.iterdir():
-        if entry.name not in (".git", ".gitquorum"):
+        if entry.name not in (".git", ".gitquorum", "demo"):
             (folder / entry.name).symlink_to(entry)
     yield folder
     Cluster(folder, "rabbitmq").close()
@@ -70,6 +75,42 @@ def test_the_tutorial_prints_the_documented_output(clone: Path) -> None:
         for step in steps((ROOT / "docs/start/tutorial.md").read_text()):
             comparer.check(step, shell.run(comparer.command(step), UP_TIMEOUT_S))
         guides.follow(shell, comparer, clone / FOLDER)
+    finally:
+        shell.close()
+
+
+@pytest.mark.long
+@pytest.mark.slow
+def test_the_readmes_commands_work_as_printed(clone: Path) -> None:
+    """tests/containers/test_compose.py runs the block for Compose."""
+    if server_script() is None:
+        pytest.skip("rabbitmq-server is not installed")
+    if not CHROMIUM:
+        pytest.skip(MISSING)
+    (up, test), rest, (push,), _compose, (containers,) = readme.blocks()
+    base_port = free_port_range(3)
+    comparer = Comparer({str(3001 + above): str(base_port + above) for above in range(3)})
+    shell = Shell(clone, _environment(clone.parent, base_port))
+
+    def typed(command):
+        ended = shell.run(comparer.with_ports(command) + "\n", UP_TIMEOUT_S)
+        assert ended.code == 0, ended.output
+        return ended.output
+
+    try:
+        management = re.search(r"(http://\S+) +RabbitMQ", typed(up))[1]
+        *_, created, read = map(typed, rest)
+        assert '"created":true' in created
+        assert '"repo_id":"alice/demo"' in read
+
+        password = json.loads((clone / FOLDER / "passwords.json").read_text())[OPERATOR]
+        kinds = watch(management, password, lambda: typed(push))
+        assert sorted(kinds) == ["commit"] * 2 + ["prepare"] * 2 + ["vote"] * 2
+
+        # These run the suite of which this test is a part, so make only prints its commands.
+        typed("export MAKEFLAGS=n")
+        assert "pytest" in typed(test)
+        assert '-m "" tests/containers/test_containers.py' in typed(containers)
     finally:
         shell.close()
 
