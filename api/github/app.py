@@ -138,6 +138,9 @@ _TAINTED = (
     " If Terraform has just created this repository, the next apply DELETES it, "
     "unless you first run terraform untaint."
 )
+_EMPTY_PART = (
+    "A part of the path is empty, so nothing was written. Check whether a variable is unset."
+)
 _CONTROL = re.compile(r"[\x00-\x1f]")
 
 
@@ -194,6 +197,8 @@ class GitHubApi:
         # Require JSON: other types can bypass the CORS preflight.
         if method == "POST" and "origin" in request.headers:
             check_media_type(request)
+        if method != "GET" and not all(request.path_params.values()):
+            raise problem("invalid-request", _EMPTY_PART)
         if any(map(_CONTROL.search, request.query_params.values())):
             raise problem(
                 "invalid-request", "The query string must not contain a control character."
