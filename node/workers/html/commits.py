@@ -13,6 +13,7 @@ from node.workers.html.file_history import History, history_of
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.identities import identity_in
+from node.workers.signatures import split_tag_message
 
 SHOWN = 50
 MESSAGE_BYTES_MAX = 64 * 1024
@@ -28,9 +29,6 @@ NESTED_MAX = 4
 """The maximum number of tags to show from a chain of nested tags."""
 
 _HEADERS = re.compile(r"object ([0-9a-f]+)\ntype (\w+)\ntag (.*)")
-_SIGNATURE = re.compile(
-    r"^-----BEGIN (?:PGP SIGNATURE|SSH SIGNATURE|SIGNED MESSAGE)-----$", re.MULTILINE
-)
 
 
 def log(git: Git, job: PageJob) -> PageResult:
@@ -161,14 +159,14 @@ def _annotations(git: Git, job: PageJob, oid: str) -> bytes:
         if not headers:
             break
         text = content.partition("\n\n")[2].replace("\r\n", "\n")
-        signed_at = max((found.start() for found in _SIGNATURE.finditer(text)), default=len(text))
+        message, signature = split_tag_message(text)
         html += render(
             "tag.html",
             job,
             tag=headers[3][:200],
             tagger=identity_in(content, "tagger"),
-            message=text[:signed_at].strip(),
-            signature=text[signed_at:].strip(),
+            message=message.strip(),
+            signature=signature.strip(),
             command="" if complete else f"git cat-file tag {oid}",
         )
         oid = headers[1]

@@ -24,7 +24,7 @@ class Parsed:
     @classmethod
     def of(cls, oid: str, raw: bytes) -> "Parsed":
         head, _, message = valid(decode(raw)).partition("\n\n")
-        return cls(oid, re.findall(r"^(\w+) (.*(?:\n .*)*)", head, re.MULTILINE), message)
+        return cls(oid, re.findall(r"^([\w-]+) (.*(?:\n .*)*)", head, re.MULTILINE), message)
 
     def all(self, name: str) -> list[str]:
         return [value for key, value in self.headers if key == name]

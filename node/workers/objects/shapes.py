@@ -7,12 +7,14 @@ from urllib.parse import quote
 
 import msgspec
 
+from node.protocol.model.object_format import ObjectFormat
 from node.workers.git import FOLDER, LINK, SUBMODULE, Entry
 from node.workers.identities import identity_of
 from node.workers.links import fits
 from node.workers.objects.calls import Call, CallResult
 from node.workers.objects.lookup import Parsed, valid
 from node.workers.revisions import short_name
+from node.workers.signatures import COMMIT_HEADERS, split_tag_message
 from node.workers.submodules import repository_here
 
 Json = dict[str, Any]
@@ -129,6 +131,7 @@ def commit(call: Call, found: Parsed) -> Json:
 
 
 def tag(call: Call, found: Parsed) -> Json:
+    _, signature = split_tag_message(found.message)
     return {
         **pointer(call, "tag", found.oid),
         "node_id": found.oid,
@@ -139,6 +142,7 @@ def tag(call: Call, found: Parsed) -> Json:
             "type": found.one("type"),
             **pointer(call, found.one("type"), found.one("object")),
         },
+        "verification": _verification(signature),
     }
 
 
@@ -151,20 +155,23 @@ def _commit_links(call: Call, resource: str, oid: str) -> Json:
 
 
 def _commit_data(call: Call, found: Parsed) -> Json:
-    signature = found.one("gpgsig").replace("\n ", "\n") or None
-    reason = "unknown_key" if signature else "unsigned"
+    signature = found.one(COMMIT_HEADERS[ObjectFormat.of(found.oid)]).replace("\n ", "\n")
     return {
         "author": _person(found.one("author")),
         "committer": _person(found.one("committer")),
         "message": found.message.rstrip("\n"),
         "tree": pointer(call, "tree", found.one("tree")),
-        "verification": {
-            "verified": False,
-            "reason": reason,
-            "signature": signature,
-            "payload": None,
-            "verified_at": None,
-        },
+        "verification": _verification(signature),
+    }
+
+
+def _verification(signature: str) -> Json:
+    return {
+        "verified": False,
+        "reason": "unknown_key" if signature else "unsigned",
+        "signature": signature or None,
+        "payload": None,
+        "verified_at": None,
     }
 
 
