@@ -4,6 +4,7 @@
 import time
 
 from api.problems import problem
+from node.access.actors import Actor
 from node.common.bounded_dict import BoundedDict
 from node.config import Config
 
@@ -46,7 +47,7 @@ class RateLimiter:
             Problem: 429.
         """
         per_s = self._config.client_requests_per_s
-        if not per_s or not client or client.startswith("operator/"):
+        if not per_s or not client or Actor.parse(client).is_operator:
             return
         if not self._requests.consume(client, per_s, BURST_S * per_s):
             raise problem(

@@ -17,6 +17,7 @@ from node.ports.errors import RepositoryAbsent
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
 from node.service.metadata.statuses import State, Status
+from node.service.metadata.summary import Summarizer
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
 from node.service.routing import to_first_voter
@@ -81,10 +82,11 @@ async def combined(req: ApiRequest) -> Response:
     if _names_a_ref(req, "status"):
         return await contents.commit(req)
     commit, found = await _statuses(req)
-    current = statuses.latest(found)
+    summary = Summarizer(req.service.access, req.register.repository)(found)
+    current = summary.statuses
     url = f"{req.api_url}/commits/{commit}"
     shown = {
-        "state": statuses.combined_state(current),
+        "state": summary.state,
         "statuses": [_shown(req, status) for status in req.page_of(current)],
         "sha": commit,
         "total_count": len(current),
@@ -135,9 +137,11 @@ def _names_a_ref(req: ApiRequest, last: str) -> bool:
 
 
 async def _statuses(req: ApiRequest) -> tuple[str, Sequence[Status]]:
-    commit = await commit_of(req, req.parts["rev"])
+    word = req.parts["rev"]
+    # A script with an unset variable must not take the default branch's result for its own.
+    commit = word and await commit_of(req, word)
     if not commit:
-        raise problem("content-absent", f"No commit found for SHA: {req.parts['rev']}")
+        raise problem("content-absent", f"No commit found for SHA: {word}")
     return commit, (await statuses.of_commits(req.service.metadata, req.register, [commit]))[commit]
 
 

@@ -1,6 +1,7 @@
 """Pages for a repository's changes and replicas, and for one push and its votes.
 Visibility follows the REST API's rules."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 from functools import partial
 from itertools import groupby
@@ -18,7 +19,7 @@ from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate
-from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.ids import ZERO_OID, TxnId
 from node.protocol.model.metadata_refs import metadata_written
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
 from node.service.cluster.overview import Push
@@ -42,12 +43,12 @@ async def of_repository(req: PageRequest) -> Page:
     until = req.number("until", 0, newest) or newest
 
     pushes: list[Push] = []
+    others = defaultdict[TxnId, set[str]](set)
     older = 0
-    entries = await _listed(req, until, admin)
-    for entry in reversed(entries):
+    for first, *merged in reversed(await _listed(req, until, admin)):
         if len(pushes) >= ROWS_MAX:
             break
-        change = entry.change
+        change = first.change
         older = change.base.version
         if change.kind is not ChangeKind.UPLOAD:
             pushes += (Push.of(str(req.name), change, each) for each in reversed(change.requests))
@@ -55,9 +56,16 @@ async def of_repository(req: PageRequest) -> Page:
             # Consecutive uploads share one row.
             pushes.append(Push.of(str(req.name), change, change.requests[-1]))
 
+        # A row that stands for several writes names all their authors.
+        row = pushes[-1]
+        unlisted = [first] if change.kind is ChangeKind.UPLOAD else merged
+        actors = {each.actor for entry in unlisted for each in entry.change.requests}
+        others[row.txn] |= actors - {row.actor}
+
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
         "pushes": pushes,
+        "others": others,
         "copies": copies,
         "restore_link": partial(_restore_link, req),
         "newer": until < newest,
@@ -83,8 +91,8 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
 
 
-async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Like ``_entries``, but merges consecutive status or release changes.
+async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[Sequence[HistoryEntry]]:
+    """Like ``_entries``, but groups consecutive status or release changes.
     Reads older history to find more pushes."""
 
     def run_of(entry: HistoryEntry) -> object:
@@ -94,7 +102,7 @@ async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[History
     found = await _entries(req, until, admin)
     entries = found
     while True:
-        listed = [next(run) for _, run in groupby(entries, run_of)]
+        listed = [list(run) for _, run in groupby(entries, run_of)]
         none_merged = len(listed) == len(entries)
         is_enough = len(listed) >= CHANGES_SHOWN or len(entries) >= SEARCHED_MAX
         if not found or none_merged or is_enough:

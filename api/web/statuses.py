@@ -2,14 +2,15 @@
 placeholders that this module fills in.
 
 <!--status OID-->       a symbol for the commit's combined status
-<!--statuses OID-->     a table with the latest status of each context
+<!--statuses OID-->     a table with the status that counts for each context
 """
 
 import re
 
 from api.web.page_request import PageRequest, templates
 from node.ports.errors import NodeError
-from node.service.metadata.statuses import combined_state, latest, of_commits
+from node.service.metadata.statuses import of_commits
+from node.service.metadata.summary import Summarizer
 
 _PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
 
@@ -25,12 +26,13 @@ async def with_statuses(req: PageRequest, html: bytes) -> bytes:
     except NodeError:
         found = {}
     template = templates().get_template("statuses.html")
+    summarize = Summarizer(req.service.access, req.register.repository)
 
     def rendered(placeholder: re.Match[bytes]) -> bytes:
-        current = latest(found.get(placeholder[2].decode(), ()))
-        if not current:
+        commit = placeholder[2].decode()
+        if not found.get(commit):
             return b""
-        values = {"current": current, "state": combined_state(current), "links": req.links}
+        values = {"commit": commit, "summary": summarize(found[commit]), "links": req.links}
         return template.render(table=placeholder[1] == b"statuses", **values).encode()
 
     return _PLACEHOLDER.sub(rendered, html)

@@ -8,11 +8,13 @@ Sometimes it is unknown whether a rule listed the reporter. Such a status can bl
 cannot let it pass.
 """
 
+from collections import defaultdict
 from collections.abc import Container, Sequence
 from enum import Enum
 
 from msgspec import Struct
 
+from node.access.actors import Actor
 from node.access.protect import rules_of
 from node.access.records import CREDENTIAL_PREFIX, ROLES, Group, User
 from node.access.rules import Right, Who, right_of
@@ -51,12 +53,12 @@ def is_listed(
     Below level 6, ``rights`` are not stored."""
     if _admits_every_writer(reporters):
         return Listed.YES
-    if creator.count("/") == 2:
+    actor = Actor.parse(creator)
+    if actor.is_repository_token:
         # Only a repository's own credentials can report in it, so their labels tell them apart
         # under any of its names. A rotated token is the same reporter as its successor.
-        label = creator.rpartition("/")[2].removesuffix("~")
-        return Listed.YES if CREDENTIAL_PREFIX + label in reporters else Listed.NO
-    if creator.startswith("operator/"):
+        return Listed.YES if CREDENTIAL_PREFIX + actor.present_label in reporters else Listed.NO
+    if actor.is_operator:
         return Listed.YES if "admin" in reporters else Listed.NO
 
     account = access.present_owner(creator)
@@ -91,6 +93,20 @@ def depends_on_rights(access: AccessState, repository: RepoId) -> bool:
     """Whether one of the repository's rules names a group or the role ``admin`` as a reporter."""
     reporters = _reporters_of(access, repository)
     return "admin" in reporters or not all(map(access.user, _owners_among(access, reporters)))
+
+
+def limited_contexts(access: AccessState, repository: RepoId) -> dict[str, set[tuple[str, ...]]]:
+    """Returns the case-folded contexts that some rule accepts only from listed reporters.
+    Each has the reporters of every rule that requires it."""
+    found = defaultdict[str, set[tuple[str, ...]]](set)
+    for rule in rules_of(access, repository):
+        for context in rule.protection.statuses or ():
+            found[context.casefold()].add(rule.protection.reporters)
+    return {
+        context: lists
+        for context, lists in found.items()
+        if not all(map(_admits_every_writer, lists))
+    }
 
 
 def why_unknown(

@@ -12,6 +12,7 @@ from enum import Enum, IntEnum
 from typing import NamedTuple
 
 from node.access import links
+from node.access.actors import Actor
 from node.access.hooks import OPERATOR, PREFIX
 from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Group, Name, keys_of, tokens_of
 from node.access.ssh_keys import Key
@@ -208,8 +209,10 @@ def client_of(name: str) -> str:
     """Returns the key for fair scheduling, given a ``Who.name``. All tokens of an account count as
     one client, but each token of a repository counts as a separate client. The key is empty for an
     anonymous caller."""
-    holder = name.rpartition("/")[0]
-    return name if "/" in holder or holder == "operator" else holder
+    actor = Actor.parse(name)
+    if actor.is_repository_token or actor.is_operator:
+        return name
+    return actor.holder if actor.label else ""
 
 
 def holder_of_locks(who: Who) -> str:
@@ -223,8 +226,10 @@ def owns_lock(access: AccessState, who: Who, holder: str) -> bool:
     been renamed since. Only the repository's own credentials can lock its files, so their labels
     tell them apart."""
     own = holder_of_locks(who)
-    if own.count("/") == holder.count("/") == 2:
-        return own.rpartition("/")[2] == holder.rpartition("/")[2]
+    caller = Actor.parse(own)
+    locker = Actor.parse(holder)
+    if caller.is_repository_token and locker.is_repository_token:
+        return caller.label == locker.label
     return own == access.present_owner(holder)
 
 

@@ -11,6 +11,7 @@ from functools import cache, partial
 from node.access.records import EVERY_WRITER
 from node.access.reporters import Listed, ReportedRights, depends_on_rights, is_listed, rights_now
 from node.access.rules import Credential, Right
+from node.access.state import AccessState
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import RepositoryName
@@ -26,7 +27,7 @@ NAMED_MAX = 10
 
 _WORDS = {"pending": "is pending", "failure": "has failed", "error": "has failed with an error"}
 
-_Judge = Callable[[tuple[str, ...], str, ReportedRights | None], Listed]
+Judge = Callable[[tuple[str, ...], str, ReportedRights | None], Listed]
 """``is_listed`` for one repository."""
 
 
@@ -52,7 +53,7 @@ class RequiredStatuses:
             raise ReadUnavailable(
                 f"cannot read the required statuses ({error}): nothing was written, try again"
             ) from error
-        judge = cache(partial(is_listed, self._access.state, home))
+        judge = judge_of(self._access.state, home)
         return {
             ref: reason
             for ref, each in required.items()
@@ -73,16 +74,27 @@ async def rights_of_report(
     return rights_now(access.state, who, repository)
 
 
-def _refusal(required: Requirement, found: Sequence[Status], judge: _Judge) -> str:
+def judge_of(access: AccessState, repository: RepoId) -> Judge:
+    return cache(partial(is_listed, access, repository))
+
+
+def latest_counted(
+    found: Sequence[Status], reporters: tuple[str, ...], judge: Judge
+) -> list[Status]:
+    """Returns the status that a rule with these reporters counts for each context."""
+    return statuses.latest(
+        [each for each in found if _counts(each, judge(reporters, each.creator, each.rights))]
+    )
+
+
+def _refusal(required: Requirement, found: Sequence[Status], judge: Judge) -> str:
     """Names the contexts that are missing, pending or failed.
     Like the combined status, it ignores their case."""
 
     @cache
     def latest(reporters: tuple[str, ...]) -> dict[str, Status]:
-        counted = [
-            each for each in found if _counts(each, judge(reporters, each.creator, each.rights))
-        ]
-        return {status.context.casefold(): status for status in statuses.latest(counted)}
+        counted = latest_counted(found, reporters, judge)
+        return {status.context.casefold(): status for status in counted}
 
     unmet = []
     contexts = {(each.casefold(), whose): each for each, whose in required.contexts}

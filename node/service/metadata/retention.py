@@ -2,11 +2,12 @@
 
 Invariant: dropping statuses never improves a combined status, now or after later statuses. The
 latest status of a context is therefore dropped only if it is a success. Everything else that is
-dropped is history, which no combined status depends on.
+dropped is history, which no combined status depends on. If a rule lists the reporters of a context,
+that may count an earlier status (``summary.py``), so each creator's latest must be a success.
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence
 
 import msgspec
 from msgspec import structs
@@ -40,10 +41,12 @@ def share_bytes() -> int:
     return REPOSITORY_BYTES_MAX // LOGS
 
 
-def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool) -> bytes:
+def compacted(
+    text: bytes, register: Register, now: Now | None, limited: Container[str] = (), *, crowded: bool
+) -> bytes:
     """Returns the log without expired statuses. Nothing expires if ``now`` is unknown. If the
     repository is ``crowded``, the least recently updated commits expire early. The tips of branches
-    and tags never expire."""
+    and tags never expire. ``limited`` has the case-folded contexts whose reporters a rule lists."""
     tips = {
         ref.peeled or ref.oid
         for name, ref in register.refs.items()
@@ -55,10 +58,9 @@ def compacted(text: bytes, register: Register, now: Now | None, *, crowded: bool
     kept = set[Status]()
     room = share_bytes()
     for commit, statuses in by_commit.items():
-        current = latest(statuses)
         needed = {*statuses[:HISTORY_MAX], *_latest_of_each_creator(statuses)}
         if commit not in tips:
-            unsuccessful = {status for status in current if status.state != "success"}
+            unsuccessful = _unsuccessful(statuses, limited)
             is_expired = now and now.passed(max(map(_kept_from_ms, statuses)) + KEEP_MS)
             if is_expired or (crowded and room <= 0):
                 needed = unsuccessful
@@ -71,6 +73,19 @@ def latest(statuses: Sequence[Status]) -> list[Status]:
     """Returns the latest status of each context, ignoring the context's case.
     ``statuses`` must be sorted newest first."""
     return list({status.context.casefold(): status for status in reversed(statuses)}.values())
+
+
+def _unsuccessful(statuses: Sequence[Status], limited: Container[str]) -> set[Status]:
+    """Returns the statuses that never expire. If a limited context has not passed for one creator,
+    the others' reports stay too, because one of them may have replaced that result."""
+    each_latest = {
+        (status.context.casefold(), status.creator, status.rights): status
+        for status in reversed(statuses)
+        if status.context.casefold() in limited
+    }
+    unpassed = {key[0] for key, status in each_latest.items() if status.state != "success"}
+    found = {status for status in latest(statuses) if status.state != "success"}
+    return found | {status for key, status in each_latest.items() if key[0] in unpassed}
 
 
 def _latest_of_each_creator(statuses: Sequence[Status]) -> list[Status]:

@@ -76,11 +76,10 @@ async def has_statuses(store: MetadataStore, register: Register, commit: str) ->
     return any(_beginning(commit) in message for message in chains.messages_of(tip))
 
 
-def combined_state(current: Collection[Status]) -> State:
-    states = {status.state for status in current}
-    if states & {"error", "failure"}:
+def combined_state(states: Collection[State]) -> State:
+    if "error" in states or "failure" in states:
         return "failure"
-    return "success" if states == {"success"} else "pending"
+    return "success" if set(states) == {"success"} else "pending"
 
 
 def _check_room(status: Status, messages: Sequence[bytes], size_bytes: int) -> None:

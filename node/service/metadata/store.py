@@ -17,6 +17,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple
 
+from node.access.reporters import limited_contexts
 from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused
@@ -290,9 +291,10 @@ class MetadataStore:
         newest = await self._reads.read(
             RepositoryName.parse(register.name), Consistency.LINEARIZABLE
         )
+        limited = limited_contexts(self._access.state, register.repository)
 
         def compact(builder: PackBuilder) -> MetadataCommit | None:
-            text = retention.compacted(chains.text_of(tip), newest, now, crowded=crowded)
+            text = retention.compacted(chains.text_of(tip), newest, now, limited, crowded=crowded)
             is_futile = len(text) > retention.LOG_BYTES_MAX * 7 // 8 and not chains.has_doubled(tip)
             # Every write would otherwise rewrite a full log.
             return tip if is_futile else builder.commit(text)

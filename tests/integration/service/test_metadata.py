@@ -49,16 +49,15 @@ class Stored:
     def post(self, commit, state, context="ci"):
         return self.write(statuses.adding(Status(commit, state, context, None, None, "ada")))
 
-    def compact(self, now, *, crowded=False):
+    def compact(self, now, limited=(), *, crowded=False):
         text = retention.compacted(
-            chains.text_of(self.tip), ACCESS_REPOSITORY, now, crowded=crowded
+            chains.text_of(self.tip), ACCESS_REPOSITORY, now, limited, crowded=crowded
         )
         self.tip = PackBuilder(ObjectFormat.SHA1, 0).commit(text)
 
     def state(self, commit):
-        return statuses.combined_state(
-            retention.latest(statuses._of_commit(chains.messages_of(self.tip), commit))
-        )
+        current = retention.latest(statuses._of_commit(chains.messages_of(self.tip), commit))
+        return statuses.combined_state([status.state for status in current])
 
     def create(self, tag, body=None):
         return self.write(changing(Release(0, tag, "main", "ada", body=body), lambda old, *_: old))
@@ -99,10 +98,22 @@ def test_no_compaction_improves_a_combined_status_now_or_later(monkeypatch, seed
             log.compact(log.now, crowded=dice.random() < 0.3)
         for each, contexts in told.items():
             state = log.state(each)
-            true = statuses.combined_state(contexts.values())
+            true = statuses.combined_state([status.state for status in contexts.values()])
             assert state == true or (state, true, each != "aa0") == ("pending", "success", True)
             dropped |= state != true
     assert dropped
+
+
+@pytest.mark.parametrize(
+    ("limited", "last_creator", "kept_count"),
+    [({"ci"}, "ada", 2), ({"ci"}, "robot", 0), ((), "ada", 0)],
+)
+def test_a_failure_that_a_rule_may_still_count_does_not_expire(limited, last_creator, kept_count):
+    log = Stored()
+    for state, creator in (("failure", "robot"), ("success", last_creator)):
+        log.write(statuses.adding(Status("aa1", state, "CI", None, None, creator)))
+    log.compact(Now.exactly(log.now.best_ms + 500 * DAY_MS), limited)
+    assert len(statuses._of_commit(chains.messages_of(log.tip), "aa1")) == kept_count
 
 
 def test_other_writers_cannot_displace_a_status(monkeypatch):
