@@ -16,10 +16,11 @@ from node.ports.identity import FoundingRecord
 from node.storage.files import fsync, rewrite_all
 from node.storage.lock import LOCK_NAME, DataDirectoryLock
 from node.storage.node_list import DiskFolder, remove
+from node.storage.volumes import own_entries
 
 FORMER = ".former"
 REQUEST = ".reset"
-_STAYS = (FORMER, REQUEST, LOCK_NAME, "lost+found")
+_STAYS = (FORMER, REQUEST, LOCK_NAME)
 
 
 class _Request(msgspec.Struct):
@@ -82,7 +83,7 @@ def former_data(data_dir: Path) -> list[Path]:
 
 def _move_data(data_dir: Path, former: Path) -> None:
     former.mkdir(parents=True, exist_ok=True)
-    for path in sorted(data_dir.iterdir()):
+    for path in own_entries(data_dir):
         if path.name not in _STAYS and not (former / path.name).exists():
             path.rename(former / path.name)
     for folder in (former, former.parent, data_dir):

@@ -24,6 +24,7 @@ from node.command.output import Output
 from node.command.previews import DryRun, show_dry_run
 from node.command.setup import service
 from node.storage.reset import former_data
+from node.storage.volumes import remove_node_folder
 
 STOP_TIMEOUT_S = 30.0
 NAMES_MAX = 10
@@ -138,7 +139,11 @@ def _remove(home: Home) -> None:
     if place.config.is_file():  # rename first, as a partly deleted folder is unrecognizable
         shutil.rmtree(old_link, ignore_errors=True)
         place.folder.rename(old_link)
-    for folder in [old_link, *home.node_folders, home.broker_folder]:
+    for folder in home.node_folders:
+        if not folder.is_symlink():
+            remove_node_folder(folder)
+    links = [folder for folder in home.node_folders if folder.is_symlink()]  # rmtree refuses them
+    for folder in [old_link, *links, home.broker_folder]:
         if folder.is_dir():
             shutil.rmtree(folder)
     for name in (

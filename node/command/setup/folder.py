@@ -35,6 +35,7 @@ from node.crypto.keys import write_private
 from node.storage.files import fsync, write_private_text
 from node.storage.lock import LOCK_NAME
 from node.storage.reset import FORMER
+from node.storage.volumes import own_entries
 
 RECORD = "setup.json"
 MADE_BY = "gitquorum setup"
@@ -54,7 +55,7 @@ _WRITTEN = {
     *(authority.CA, authority.CA_KEY, authority.CERTIFICATE, authority.KEY),
 }
 """The files that a run may write before ``node.toml`` is complete."""
-_OF_NO_NODE = {"lost+found", FORMER, LOCK_NAME}
+_OF_NO_NODE = {FORMER, LOCK_NAME}
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,11 +126,15 @@ def earlier_run(folder: Path, plan: Plan) -> Record | None:
 def _contents(folder: Path) -> list[str]:
     """Lists the folder, without what was put aside.
     Empty volumes may be mounted on it and on ``data``."""
-    names = set(os.listdir(folder)) - _OF_NO_NODE if folder.exists() else set()
+    names = _names_in(folder) if folder.exists() else set()
     data = folder / "data"
-    if data.is_dir() and not data.is_symlink() and set(os.listdir(data)) <= _OF_NO_NODE:
-        names.remove(data.name)
+    if data.is_dir() and not data.is_symlink():
+        names = names | {data.name} if _names_in(data) else names - {data.name}
     return sorted(names)
+
+
+def _names_in(folder: Path) -> set[str]:
+    return {path.name for path in own_entries(folder)} - _OF_NO_NODE
 
 
 def _check_same(folder: Path, record: Record, plan: Plan | None) -> None:

@@ -17,8 +17,9 @@ from node.command.local.home import Home
 from node.common.platform.operator_files import RESCUED
 from node.storage.files import fsync, write_private_text
 from node.storage.reset import FORMER, request_reset, reset_if_requested
+from node.storage.volumes import own_entries
 
-_STAYS = ("data", FORMER, "lost+found")
+_STAYS = ("data", FORMER)
 
 
 def repositories_in(folder: Path) -> str:
@@ -68,7 +69,7 @@ def put_aside(folder: Path) -> Path:
     data = request_reset(folder / "data", may_found=True)
     kept = folder / FORMER / data.name
     files = sorted(
-        (each for each in folder.iterdir() if each.name not in _STAYS),
+        (each for each in own_entries(folder) if each.name not in _STAYS),
         key=lambda each: each.name == "node.toml",
     )
     kept.mkdir(mode=0o700, parents=True, exist_ok=True)

@@ -2,7 +2,6 @@
 The program goes last, so that a rerun can finish."""
 
 import shutil
-from pathlib import Path
 from typing import Annotated
 
 import typer
@@ -15,6 +14,7 @@ from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.setup import former, service
 from node.common.platform.operator_files import SCHEDULE
+from node.storage.volumes import remove_node_folder
 
 LINK = "/usr/local/bin/gitquorum"
 
@@ -72,7 +72,7 @@ def uninstall(
             with as_owner_of(home.folder):
                 (home.folder / SCHEDULE).unlink(missing_ok=True)
             if purge:
-                _purge(home.folder)
+                remove_node_folder(home.folder)
         output.result({"done": yes, "purged": yes and purge, "steps": steps}, "\n".join(lines))
         if yes:
             link = system_path(LINK)
@@ -80,17 +80,3 @@ def uninstall(
                 link.unlink()
             if program.exists():
                 shutil.rmtree(program)
-
-
-def _purge(folder: Path) -> None:
-    """Empties the folder, and keeps the mount points of volumes. ``rmtree`` follows no link."""
-    for place in (folder / "data", folder):
-        if place.is_symlink() or not place.is_dir():
-            continue
-        for path in place.iterdir():
-            if path.is_symlink() or not path.is_dir():
-                path.unlink()
-            elif not path.is_mount():
-                shutil.rmtree(path)
-        if not (place.is_mount() or any(place.iterdir())):
-            place.rmdir()

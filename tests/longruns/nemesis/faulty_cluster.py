@@ -608,7 +608,6 @@ class FaultyCluster:
             capture_output=True,
         )
         node.mounted = True
-        (node.place.data / "lost+found").rmdir()
 
     def fill(self, number: int, leave_bytes: int) -> None:
         """Fills a node's disk except for ``leave_bytes``.

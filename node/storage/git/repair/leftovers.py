@@ -18,6 +18,7 @@ from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.storage.git.locations import QUARANTINE, STAGE
 from node.storage.git.receive.index_pack import remove
 from node.storage.git.repositories import Repositories
+from node.storage.volumes import own_entries
 
 
 def remove_leftovers(
@@ -63,8 +64,9 @@ def _stages(folder: Path, packs_in_use: set[str]) -> int:
 
 def on_disk(data_dir: Path) -> Generator[str, None, None]:
     """Yields the names of the repositories on disk.
-    Other entries in the data directory do not belong to this program."""
-    for owner in _children(data_dir):
+    Other entries in the data directory do not belong to this program.
+    If the node cannot read an owner's folder, the checks of its repositories report that."""
+    for owner in own_entries(data_dir) if data_dir.is_dir() else ():
         if owner.name.startswith(".") or owner.is_symlink() or not owner.is_dir():
             continue
         with os.scandir(owner) as entries:
