@@ -110,6 +110,8 @@ class ScrubProgress(TypedDict):
     found: int
     repaired: int
     reports: list[Repaired]
+    interrupted: int
+    interruption: str
 
 
 class UnneededFile(TypedDict):

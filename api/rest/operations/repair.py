@@ -42,6 +42,8 @@ class RepairRoutes:
             found=state.found,
             repaired=state.repaired,
             reports=[_repaired(report) for report in state.reports],
+            interrupted=state.interrupted,
+            interruption=state.interruption,
         )
         return plain_answer(shown)
 

@@ -2,8 +2,8 @@
 check a single repository.
 
 The nodes repair any damage themselves, and this command only reports it. The exit code is 0 if
-there was no damage and all replicas agree. It is 1 if damage was found (repaired or not), or if the
-replicas differ.
+every scrub ran to its end without finding damage, and all replicas agree. It is 1 if damage was
+found (repaired or not), if something could not be checked, or if the replicas differ.
 """
 
 import time
@@ -50,6 +50,8 @@ class Scrubbed(TypedDict):
     reports: list[Finding]
     repositories: int
     skipped: int
+    interruption: str
+    """The error in which the scrub has ended, or an empty string."""
 
 
 class Replica(TypedDict):
@@ -78,7 +80,7 @@ def verify(
     by_id: ById = False,
 ) -> None:
     """Check everything that the nodes store, and repair damage.
-    Exits with 1 if any damage was found."""
+    Exits with 1 if any damage was found, or a check did not finish."""
     if by_id and name is None:
         raise CommandError("--id needs the ID of a repository", Exit.USAGE)
     path = "/scrub" if name is None else f"/scrub/{quote(str(repository_name(name)))}"
@@ -104,7 +106,10 @@ def verify(
     replicas = _compare(url, name, answering, by_id=by_id, keep=output.as_json)
     _add_references(url, [report for node in nodes for report in node["reports"]])
 
-    has_findings = any(node["reports"] or node["problem"] or node["skipped"] for node in nodes)
+    has_findings = any(
+        node["reports"] or node["problem"] or node["skipped"] or node["interruption"]
+        for node in nodes
+    )
     clean = not has_findings and all(each["agree"] for each in replicas)
     result = {"clean": clean, "nodes": nodes, "repositories": replicas}
     output.result(result, None if output.as_json else _human(nodes))
@@ -134,6 +139,7 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
         "reports": [],
         "repositories": 0,
         "skipped": 0,
+        "interruption": "",
     }
     try:
         before = get(node.url, "/scrub")
@@ -143,7 +149,10 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
                 return {**result, "problem": answer.reason}
         progress = Progress(output, SHOWN_S)
         while True:
-            state = get(node.url, "/scrub").body_as(ScrubProgress)
+            answer = get(node.url, "/scrub")
+            if not answer.ok:
+                return {**result, "problem": answer.reason}
+            state = answer.body_as(ScrubProgress)
             if state["run"] >= begun.body_as(ScrubBegun)["run"] and not state["running"]:
                 break
             progress.report(
@@ -161,7 +170,17 @@ def _scrub(node: ClusterNode, path: str, output: Output) -> Scrubbed:
         "reports": reports,
         "repositories": state["repositories"],
         "skipped": state["skipped"],
+        "interruption": _interruption(before.body_as(ScrubProgress), state, whole=path == "/scrub"),
     }
+
+
+def _interruption(before: ScrubProgress, after: ScrubProgress, *, whole: bool) -> str:
+    if after.get("interrupted") != before.get("interrupted"):
+        return after["interruption"]
+    # Nodes up to 0.8.0 report no error, but set this time only when a whole pass succeeds.
+    if whole and after.get("interrupted") is None and after["ended_at_ms"] < after["begun_at_ms"]:
+        return "see the node's log"
+    return ""
 
 
 def _compare(
@@ -272,6 +291,11 @@ def _verdict(nodes: list[Scrubbed], replicas: list[Compared]) -> str:
         for node in nodes
         if node["skipped"]
     ]
+    parts += [
+        f"the scrub of {node['id']} ended in an error: {node['interruption']}"
+        for node in nodes
+        if node["interruption"]
+    ]
     differing = [each for each in replicas if not each["agree"]]
     for each in differing[:DIFFERENCES_SHOWN]:
         silent = ", ".join(
@@ -295,7 +319,7 @@ def _human(nodes: list[Scrubbed]) -> Group:
             node["repositories"],
             len(node["reports"]),
             sum(not r["problem"] for r in node["reports"]),
-            node["problem"],
+            node["problem"] or node["interruption"],
         )
         for node in nodes
     ]

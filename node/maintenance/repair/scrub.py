@@ -95,6 +95,10 @@ class ScrubState:
     repaired: int
     reports: tuple[RepairReport, ...]
     """The latest reports, newest last."""
+    interrupted: int = 0
+    """The number of passes that have ended in an error since the node started."""
+    interruption: str = ""
+    """The last such error."""
 
 
 class Scrub:
@@ -361,11 +365,17 @@ class Scrub:
                 # Without this backoff, the scrub would restart a full pass every second.
                 self._later(_FILE)
             if not isinstance(error, NodeError | OSError):
+                self._note_interruption("internal error; see the node's log")
                 raise
             log.error("scrub interrupted", error=str(error))
+            self._note_interruption(str(error))
         finally:
             self._checker.pace.waited_for = False
             self._state = replace(self._state, running=False, repository="")
+
+    def _note_interruption(self, reason: str) -> None:
+        count = self._state.interrupted + 1
+        self._state = replace(self._state, interrupted=count, interruption=reason)
 
     async def _everything(self) -> None:
         journal = self._storage.journal
@@ -388,6 +398,7 @@ class Scrub:
         except JournalDamaged as error:
             # The pass cannot continue until the journal's file has been checked.
             log.error("scrub interrupted", error=str(error))
+            self._note_interruption(str(error))
             whole = False
 
         troubled = self._state.skipped or self._state.found > found
