@@ -11,6 +11,8 @@ from functools import cached_property
 
 from node.protocol import messages as m
 from node.protocol.queries import (
+    FileQuery,
+    FileReport,
     Latest,
     LatestPage,
     Locate,
@@ -100,6 +102,7 @@ DIRECT_REPLIES = (
     Kind(m.HookCursorPage, "hook-mark-page", 4 * _MIB),
     Kind(m.UploadPage, "upload-page", PAGE_BYTES_MAX),
     Kind(LockPage, "lock-page", 1 * _MIB),
+    Kind(FileReport, "file-report", 256 * _KIB),
     Kind(UseReport, "use-report", 256 * _KIB),
 )
 DIRECT_REQUESTS = (
@@ -127,6 +130,7 @@ DIRECT_REQUESTS = (
     Kind(m.HookCursors, "hook-marks", 512 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
     Kind(LockQuery, "lock-query", 64 * _KIB, ("lock-page",)),
+    Kind(FileQuery, "file-query", 256 * _KIB, ("file-report",)),
     Kind(UseQuery, "use-query", 256 * _KIB, ("use-report",)),
 )
 

@@ -83,6 +83,8 @@ from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
 from node.replica.transactions.recorder import Transactions
 from node.replica.transactions.report import Report
+from node.replica.transfer.availability import FileAvailability
+from node.replica.transfer.bucket_copies import BucketCopies
 from node.replica.transfer.distribute import Distributor
 from node.replica.transfer.file_copies import FileCopies
 from node.replica.transfer.moves import Transfers
@@ -409,6 +411,7 @@ class Runtime:
             service.access.close,
             service.fetches.shared.close,
             service.missing_files.close,
+            service.files.losses.close,
             service.bundles.close,
             self.repairs.read_repair.close,
             self.membership.close,
@@ -481,6 +484,8 @@ class Base:
         transactions = Transactions(journal, clock, report, add_trace)
         transfers = Transfers(config.move_bytes_per_s, clock, transactions)
         files = FileCopies(config, cluster.peers, store.files, transfers)
+        in_bucket = BucketCopies(adapters.bucket, journal, files)
+        self.availability = FileAvailability(env, storage, cluster.peers, files, in_bucket)
         activity = NodeActivity(transactions, transfers, files, report, Alarms())
         self.parts = (env, storage, cluster, activity)
 
@@ -552,7 +557,7 @@ class Repairs:
             checker=checker,
             membership=membership,
         )
-        self.large_files = LfsReconciler(env, storage, activity.files)
+        self.large_files = LfsReconciler(env, storage, activity.files, base.availability)
         self.scrub = Scrub(
             env=env,
             storage=storage,
@@ -727,6 +732,7 @@ class GitServices:
             access=access,
             quotas=quotas,
             relatives=relatives,
+            availability=base.availability,
         )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
 

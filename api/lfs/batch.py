@@ -19,6 +19,7 @@ from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
+from node.replica.transfer.availability import REPAIR_ADVICE
 from node.service.access.authorizer import Access
 
 FILES_MAX = 1000
@@ -96,11 +97,16 @@ async def _downloads(
     require_complete(register)
     hashes = [file.sha256 for file in files]
     found = await call.service.files.relatives.find(register, hashes, call.by)
+    # ``git lfs prune --verify-remote`` deletes its copy of every file that gets an action.
+    unavailable = await call.service.files.availability.check(register, found.values())
+    # The whole request fails, because git-lfs never retries the error of a single file.
+    unavailable.require_known()
 
     name = call.service.access.state.lists.shown(register)
-    advice = "in a clone that has it, run git lfs push --all origin"
-    absent = (404, f"{name} does not have this large file: {advice}")
-    return {file: None if file.sha256 in found else absent for file in files}
+    absent = (404, f"{name} does not have this large file: {REPAIR_ADVICE}")
+    lost = (404, f"{name} has lost this large file: {REPAIR_ADVICE}")
+    errors = {sha256: lost if file in unavailable.lost else None for sha256, file in found.items()}
+    return {file: errors.get(file.sha256, absent) for file in files}
 
 
 def action(

@@ -38,6 +38,12 @@ LFS_KINDS = {
             "Length required",
             "send the file with Content-Length, and without Content-Encoding",
         ),
+        ProblemType(
+            "not-resumable",
+            409,
+            "Download cannot be resumed",
+            "a copy of this file was damaged: delete the partial download, and start again",
+        ),
         BAD_RANGE,
         ProblemType("retry-later", 429, "Retry later", "this node cannot answer now; try again", 2),
         ProblemType("no-room", 507, "No room", "this node has no room for the file; tell an admin"),

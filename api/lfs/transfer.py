@@ -8,8 +8,9 @@ from contextlib import aclosing
 from api.git.exchange import NO_CACHE
 from api.incomplete import require_complete
 from api.lfs.call import Call
+from api.lfs.download import content_of, part_to_send
 from api.lfs.problems import lfs_problem
-from api.ranges import UNTRUSTED, part_of
+from api.ranges import UNTRUSTED
 from node.access.rules import Right
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
@@ -45,12 +46,11 @@ async def download(call: Call, sha256: str) -> None:
         raise lfs_problem("file-absent")
 
     etag = f'"{sha256}"'
-    part = part_of(exchange.headers, file.size_bytes, etag)
+    part = await part_to_send(call.service.files, register, file, exchange.method, exchange.headers)
     headers = [*NO_CACHE, *UNTRUSTED, (b"etag", etag.encode()), *part.headers]
 
     async def answer() -> None:
-        content = call.service.files.download(file, part.first)
-        async with aclosing(part.cut(content, part.first)) as pieces:
+        async with aclosing(content_of(call.service.files, file, part)) as pieces:
             # Read before sending headers, so that a failure can still set the status.
             piece = b"" if exchange.method == "HEAD" else await anext(pieces, b"")
             await exchange.start(part.status, b"application/octet-stream", headers)

@@ -1,6 +1,7 @@
-"""Lists large files that a repository references but does not store.
+"""Lists large files that a repository references but cannot deliver.
 Admins can mark them as lost with ``PATCH /access``."""
 
+import time
 from bisect import bisect_right
 
 from fastapi import Request, Response
@@ -40,19 +41,23 @@ class MissingFileRoutes:
         self, request: Request, name: Name, fresh: Fresh, cursor: Cursor = None, limit: Limit = 100
     ) -> Response:
         """List the Git LFS files that are referenced by the repository's commits but were never
-        uploaded."""
+        uploaded, and the uploaded files that the cluster has lost."""
         service = self._service
         after = read_cursor(cursor)
         client = client_of(service.access, request.state.who, request.scope)
         register = await service.reads.read(name, fresh.consistency, fresh.at_least, client=client)
-        missing = await service.missing_files.of(register, SEARCH_WAIT_S)
+        began_at = time.monotonic()
+        checked = await service.files.losses.of(register, SEARCH_WAIT_S)
+        lost = checked or set()
+        left_s = max(0.0, began_at + SEARCH_WAIT_S - time.monotonic())
+        missing = await service.missing_files.of(register, left_s, lost)
         if (
             missing.files
             and fresh.consistency is Consistency.LINEARIZABLE
             and await service.access.try_refresh()
         ):
             # An admin may have just marked the files as lost.
-            missing = await service.missing_files.of(register, 0)
+            missing = await service.missing_files.of(register, 0, lost)
         first = bisect_right(missing.files, after)
         following = (
             write_cursor(missing.files[first + limit - 1])
@@ -61,8 +66,9 @@ class MissingFileRoutes:
         )
         page = MissingFilePage(
             repo_id=service.access.state.lists.shown(register),
-            complete=missing.complete,
+            complete=missing.complete and checked is not None,
             count=len(missing.files),
+            undeliverable=len(lost.intersection(missing.files)),
             accepted=missing.accepted,
             files=list(missing.files[first : first + limit]),
             next=following,

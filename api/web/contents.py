@@ -237,7 +237,8 @@ async def _with_bar(
 
     missing_count = 0
     if front:
-        missing = await req.service.missing_files.of(req.register, MISSING_WAIT_S)
+        lost = req.service.files.losses.last_seen(req.register)
+        missing = await req.service.missing_files.of(req.register, MISSING_WAIT_S, lost)
         missing_count = len(missing.files)
 
     def add_bar(page: Page, result: PageResult) -> None:

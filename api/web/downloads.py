@@ -18,6 +18,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.etags import is_cached
 from api.git.exchange import ClientStalled, GitExchange
+from api.lfs.download import content_of, part_to_send
 from api.problems import problem
 from api.ranges import Part, Pieces, part_of
 from api.web.contents import run_page
@@ -65,14 +66,12 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     named = [Digest(result.large_file)] if result.large_file else []
     found = await req.service.files.relatives.find(req.register, named, req.by)
     large = next(iter(found.values()), None)
-    if result.large_file and not large:
-        message = (
-            "This file is stored by Git LFS, and was not uploaded here. In a clone that has it, "
-            "run:"
-        )
+    if result.large_file and (not large or await is_lost(req, large)):
+        state = "the server has lost it" if large else "was not uploaded here"
+        message = f"This file is stored by Git LFS, and {state}. In a clone that has it, run:"
         return req.page(
             "trouble.html",
-            "Not uploaded",
+            "Lost" if large else "Not uploaded",
             status=404,
             message=message,
             sign_in=False,
@@ -86,6 +85,13 @@ async def raw(req: PageRequest) -> Page | ASGIApp:
     if media_type:
         return await download(req, wanted, media_type)
     return await download(req, wanted, "application/octet-stream", save_as=file.name)
+
+
+async def is_lost(req: PageRequest, file: LargeFile) -> bool:
+    """Raises ``NodeError`` if that cannot be known."""
+    unavailable = await req.service.files.availability.check(req.register, [file])
+    unavailable.require_known()
+    return bool(unavailable.lost)
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
@@ -175,8 +181,12 @@ async def download(
             return Response(None, 304, headers)
 
     part = None
-    if not isinstance(wanted, Export):
-        part = part_of(dict(req.request.headers.raw), wanted.size_bytes, etag)
+    asked = dict(req.request.headers.raw)
+    if isinstance(wanted, LargeFile):
+        files = req.service.files
+        part = await part_to_send(files, req.register, wanted, req.request.method, asked)
+    elif isinstance(wanted, Blob):
+        part = part_of(asked, wanted.size_bytes, etag)
     if save_as:
         headers["content-disposition"] = _attachment(save_as)
     sent = [(name.encode(), value.encode()) for name, value in headers.items()]
@@ -243,6 +253,6 @@ async def download(
 def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Pieces:
     """Git cannot seek in a blob, so the bytes before the part are read and dropped."""
     if isinstance(file, LargeFile):
-        return part.cut(req.service.files.download(file, part.first), part.first)
+        return content_of(req.service.files, file, part)
     blob = req.service.contents.export(req.register, Export("blob", file.oid), client=req.client)
     return part.cut(blob, 0)

@@ -9,7 +9,7 @@ from starlette.types import ASGIApp
 
 from api.problems import problem
 from api.web.contents import PAGES_MAX, run_page
-from api.web.downloads import download
+from api.web.downloads import download, is_lost
 from api.web.frame import GUARDS
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import rev_of
@@ -72,7 +72,7 @@ async def asset(req: PageRequest) -> ASGIApp:
 async def download_asset(req: PageRequest, asset: Asset) -> ASGIApp:
     """Serves the asset as an attachment, whatever type its uploader has declared."""
     listed = req.register.files.get(asset.sha256)
-    if not listed:
+    if not listed or await is_lost(req, listed.file):
         raise problem(
             "content-absent", "The asset's file is lost. Delete the asset, and upload it again."
         )

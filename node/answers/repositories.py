@@ -216,16 +216,20 @@ class SweepState(TypedDict):
         "accepted": 0,
         "files": [DIGEST],
         "next": urlsafe_b64encode(DIGEST.encode()).decode().rstrip("="),
+        "undeliverable": 0,
         "lost_files": [DIGEST[:16]],
         "obstacle": "",
     }
 )
 class MissingFilePage(TypedDict):
-    """Large files that are referenced in a repository but were never uploaded."""
+    """Large files that are referenced in a repository but were never uploaded, or are lost."""
 
     repo_id: str
     complete: Annotated[bool, "False while the node is still searching the repository. Ask again."]
     count: Annotated[int, "The number of missing files whose loss no admin has accepted."]
+    undeliverable: Annotated[
+        int, "How many of the files in count were uploaded, but are now absent or damaged."
+    ]
     accepted: Annotated[int, "The number of missing files whose loss an admin has accepted."]
     files: Annotated[list[str], "The SHA-256 of the files in count, sorted."]
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]

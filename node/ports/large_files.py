@@ -113,6 +113,12 @@ class Bucket(Protocol):
 
     async def has(self, file: LargeFile) -> bool: ...
 
+    async def damaged(self) -> Sequence[LargeFile]:
+        """Returns the bucket's list of damaged files, which is empty until it is first set."""
+        ...
+
+    async def set_damaged(self, files: Sequence[LargeFile]) -> None: ...
+
     def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
         """Yields the files that were uploaded before ``before_ms`` and whose names start with
         ``prefix``."""

@@ -78,6 +78,7 @@ class Feature(Enum):
     COMPRESSED_BACKFILL = 7, "compressing old history while a node still downloads it"
 
     LONG_NAMES = 8, "repository names of up to 100 characters"
+    FILE_QUERIES = 8, "telling all nodes about damaged large files"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -26,6 +26,8 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import ListedPack
 from node.protocol.queries import (
+    FileQuery,
+    FileReport,
     Latest,
     LatestPage,
     Locate,
@@ -1074,6 +1076,7 @@ DirectRequest = (
     | Uploads
     | UseQuery
     | LockQuery
+    | FileQuery
 )
 DirectReply = (
     Staged
@@ -1097,6 +1100,7 @@ DirectReply = (
     | UploadPage
     | UseReport
     | LockPage
+    | FileReport
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply
 

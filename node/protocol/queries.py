@@ -1,19 +1,21 @@
 """Queries outside consensus, and their replies.
 
 Those about repositories that the sender might not store itself (N3) require cluster level 2. Those
-for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4.
+for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4. The
+one for large files requires level 8.
 """
 
 from dataclasses import dataclass
 
-from node.protocol.model.ids import Position, RefName, RepoId
-from node.protocol.model.lfs import Lock
+from node.protocol.model.ids import Digest, Position, RefName, RepoId
+from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.quorum import VoterSet
 
 LOCATIONS_MAX = 512
 HOLDERS_MAX = LOCKS_PAGE_MAX = 200
 CREDENTIALS_MAX = 1000
+FILES_MAX = 1000
 
 
 @dataclass(frozen=True, slots=True)
@@ -119,3 +121,23 @@ class UseReport:
     complete_after: int | None
     """The node has recorded every use after this day.
     If ``None``, it cannot vouch for any period."""
+
+
+@dataclass(frozen=True, slots=True)
+class FileQuery:
+    """Asks which of these large files are on the receiver's disk (L8)."""
+
+    files: tuple[LargeFile, ...]
+
+    def __post_init__(self) -> None:
+        if len(self.files) > FILES_MAX:
+            raise ValueError(f"a query can name at most {FILES_MAX} large files")
+
+
+@dataclass(frozen=True, slots=True)
+class FileReport:
+    """The reply to ``FileQuery``."""
+
+    held: tuple[Digest, ...]
+    damaged: tuple[Digest, ...]
+    """The files of which the node may recently have sent damaged bytes (L9)."""

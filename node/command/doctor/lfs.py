@@ -39,6 +39,7 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
     ask = partial(_missing_in, url, time.monotonic() + SEARCH_S)
     answers = at_once(ask, [each["repo_id"] for each in listed])
     lacking = [each for each in answers if not isinstance(each, bool) and each["count"]]
+    lacking.sort(key=lambda each: not each.get("undeliverable"))
     checks = [_never_uploaded(each) for each in lacking[:REPOSITORIES_SHOWN]]
     if hidden := len(lacking[REPOSITORIES_SHOWN:]):
         detail = f"{counted(hidden, 'more repository lacks', 'more repositories lack')} large files"
@@ -48,7 +49,7 @@ def never_uploaded(statuses: Statuses) -> list[Check]:
             Check(
                 "large files",
                 "note",
-                "not every repository was searched for pointers",
+                "not every repository was searched for missing files",
                 "gitquorum lfs missing",
             )
         )
@@ -70,6 +71,11 @@ def _never_uploaded(found: MissingFilePage) -> Check:
     They also keep appearing if a repository stores its large files on another server, even after an
     operator has accepted the loss."""
     name = repository_name(found["repo_id"])
+    if lost := found.get("undeliverable"):  # nodes up to 0.8.0 do not look
+        detail = f"{name} has lost {counted(lost, 'large file')}"
+        return Check(
+            "large files", "problem", detail, UPLOAD_ADVICE, (f"gitquorum lfs missing {name}",)
+        )
     detail = f"{name} lacks {counted(found['count'], 'large file')} that its commits point to"
     if found["obstacle"]:
         return Check("large files", "note", detail, f"{UPLOAD_ADVICE}; {found['obstacle']}")

@@ -1,4 +1,4 @@
-"""``gitquorum lfs missing``: lists the large files that were never uploaded.
+"""``gitquorum lfs missing``: lists the large files that were never uploaded or are lost.
 ``--accept`` stops them from being reported."""
 
 import time
@@ -40,7 +40,7 @@ def missing(
         ),
     ] = False,
 ) -> None:
-    """List the large files that commits point to, but that were never uploaded.
+    """List the large files that were never uploaded, or that the cluster has lost.
     Exits with 1 if there are any."""
     if name is None and accept:
         raise CommandError(

@@ -155,6 +155,9 @@ def show(url: NodeUrl, name: RepoName, output: Output, client_url: ClientUrl = "
             )
         if missing["accepted"]:
             lacks["large_files_lost"] = missing["accepted"]
+    elif answer.status == 503:
+        body["large_files_missing"] = None
+        lacks["large_files_missing"] = f"unknown: {answer.reason}"
 
     fields = ["state", "version", "applied"]
     if output.terminal_width:

@@ -19,12 +19,14 @@ import structlog
 from node.access.records import ACCESS_REPOSITORY
 from node.common.backoff import Backoff
 from node.common.logs import Throttle
+from node.maintenance.repair.bucket_check import lost_in_bucket
 from node.maintenance.repair.repairer import RepairReport
-from node.ports.errors import NodeError, StorageError
+from node.ports.errors import FileRefused, NodeError, StorageError
 from node.ports.object_checker import Spend
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
+from node.replica.transfer.availability import FileAvailability
 from node.replica.transfer.file_copies import FileCopies
 
 POLL_S = 60.0
@@ -45,7 +47,10 @@ class LfsReconciler:
     """Reconciles this node's large files with its journal. ``compare``, ``fetch`` and ``scrub`` run
     until they are cancelled."""
 
-    def __init__(self, env: Environment, storage: Storage, files: FileCopies) -> None:
+    def __init__(
+        self, env: Environment, storage: Storage, files: FileCopies, availability: FileAvailability
+    ) -> None:
+        self._availability = availability
         self._env = env
         self._storage = storage
         self._copies = files
@@ -224,7 +229,8 @@ class LfsReconciler:
                 with suppress(NodeError):
                     named = await self._storage.journal.integrity.named_files(f"{turn % 256:02x}")
                     for file in named.listed:
-                        await self._read(file, self._slowly)
+                        with suppress(NodeError):
+                            await self._read(file, self._slowly)
                     done = turn
             await asyncio.sleep(POLL_S)
 
@@ -237,20 +243,23 @@ class LfsReconciler:
         for file in files:
             await self._read(file, spend)
         lacking = await self._store.lacking(files)
-        if not lacking:
+        lost = await lost_in_bucket(self._availability, register, self._env.config.me, spend)
+        if not lacking and not lost:
             return None
 
         copies.want(lacking)
-        lost = []
+        fetched = 0
         for file in lacking:
             failure = await copies.fetch(file)
             if failure:
                 lost.append(file)
+            else:
+                fetched += 1
         found = tuple(
             f"large file {file.sha256}: missing or damaged"
             for file in (lost or lacking)[:NAMED_MAX]
         )
-        actions = (f"large files fetched: {len(lacking) - len(lost):,} of {len(lacking):,}",)
+        actions = (f"large files fetched: {fetched:,} of {fetched + len(lost):,}",)
         problem = ""
         if lost and register.repository == ACCESS_REPOSITORY.key:
             problem = (
@@ -260,7 +269,7 @@ class LfsReconciler:
             )
         elif lost:
             problem = (
-                "large files were not fetched; if no node has them, "
+                "large files were not fetched; if the cluster has lost them, "
                 "run git lfs push --all origin in a clone"
             )
         return RepairReport(
@@ -273,7 +282,7 @@ class LfsReconciler:
     async def _read(self, file: LargeFile, spend: Spend) -> None:
         if file.upload:
             return
-        with suppress(NodeError):  # a damaged copy is logged and queued for download
+        with suppress(FileRefused):  # a damaged copy is logged and queued for download
             pieces = await self._copies.own(file, 0, fully=True)
             if pieces is not None:
                 async with aclosing(pieces):

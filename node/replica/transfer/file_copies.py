@@ -8,10 +8,12 @@ A copy counts only once it is complete, verified and durable.
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Collection
 from contextlib import aclosing
+from hashlib import sha256
 from itertools import islice
 
 import structlog
 
+from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import Config
 from node.peers.peers import Peers
@@ -19,6 +21,7 @@ from node.ports.errors import (
     FileLost,
     FileRefused,
     NoAnswer,
+    NodeError,
     NotOnPeer,
     ReadUnavailable,
     StorageError,
@@ -28,9 +31,10 @@ from node.ports.large_files import FileStore, IncomingFile
 from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile
 from node.protocol.model.change import Change, Request
-from node.protocol.model.ids import NodeId
+from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.reasons import Reason
+from node.protocol.queries import FileReport
 from node.replica.transfer.moves import Transfers
 
 VOTE_S = 0.5
@@ -40,6 +44,9 @@ STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
+DAMAGE_S = 86_400.0
+"""How long a node remembers that it may have sent damaged bytes of a file (L9)."""
+DAMAGES_MAX = 10_000
 # Received bytes are written as soon as one of these three limits is reached.
 WRITE_BYTES = 1024**2
 WRITE_PIECES = 1024
@@ -70,6 +77,7 @@ class FileCopies:
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
         """This dictionary and ``_following`` are keyed by upload ID."""
+        self._damaged_at = BoundedDict[Digest, float](DAMAGES_MAX)
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -253,6 +261,21 @@ class FileCopies:
 
     # ------------------------------------------------------------ serving
 
+    def note_damage(self, file: LargeFile) -> None:
+        self._damaged_at[file.sha256] = self._peers.clock.now()
+
+    def was_damaged(self, file: LargeFile) -> bool:
+        found_at = self._damaged_at.get(file.sha256)
+        return found_at is not None and self._peers.clock.now() - found_at < DAMAGE_S
+
+    async def report(self, files: Collection[LargeFile]) -> FileReport:
+        """Answer a peer's ``FileQuery``. Raises ``StorageError``."""
+        lacking = set(await self._store.lacking(files))
+        return FileReport(
+            held=tuple(file.sha256 for file in files if file not in lacking),
+            damaged=tuple(file.sha256 for file in files if self.was_damaged(file)),
+        )
+
     async def own(
         self, file: LargeFile, offset: int, *, fully: bool = False
     ) -> AsyncGenerator[bytes | Stored, None] | None:
@@ -269,6 +292,7 @@ class FileCopies:
                     yield piece
         except FileRefused:
             log.error("large file damaged", file=file.sha256)
+            self.note_damage(file)
             self.want([file])
             raise
 
@@ -288,6 +312,19 @@ class FileCopies:
                     raise
 
         self.want([file])
+        has_sent = False
+        try:
+            # A peer breaks off if its copy is damaged, and the next one then sends the rest.
+            async with aclosing(self._from_peers(file, offset)) as pieces:
+                async for piece in pieces if offset else checked(file, pieces):
+                    has_sent = True
+                    yield piece
+        except NodeError:
+            if has_sent and not offset:
+                self.note_damage(file)
+            raise
+
+    async def _from_peers(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
         lacking = set[NodeId]()
         for holder in self._holders:
             pieces = self._peers.download(
@@ -314,6 +351,21 @@ class FileCopies:
 def _upload_of(request: Request) -> str:
     """Return the request's upload ID: its transaction ID without the retry suffix."""
     return request.txn.partition(".")[0]
+
+
+async def checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Pass the chunks through.
+    If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
+    seen = sha256()
+    size = 0
+    async for piece in gathered(pieces):
+        await asyncio.to_thread(seen.update, piece)
+        size += len(piece)
+        if size >= file.size_bytes and seen.hexdigest() != file.sha256:
+            break
+        yield piece
+    if (size, seen.hexdigest()) != (file.size_bytes, file.sha256):
+        raise FileRefused("the content does not match its SHA-256")
 
 
 async def gathered(pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:

@@ -39,7 +39,7 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.model.ids import NodeId
-from node.protocol.queries import Latest, Locate, LockQuery, UseQuery
+from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, UseQuery
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
@@ -97,6 +97,8 @@ class PeerService:
                 return await self.transfers.stage_file(sender, message)
             case Uploads(prefix):
                 return await self.transfers.uploads(prefix)
+            case FileQuery(files):
+                return await self.transfers.files.report(files)
             case Locate() | Latest():
                 return await self.directory.answer(message)
             case Transaction(txn):

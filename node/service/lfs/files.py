@@ -21,11 +21,13 @@ from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LargeFile, LfsUpdate
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
+from node.replica.transfer.availability import FileAvailability
 from node.replica.transfer.file_copies import FileCopies, gathered
 from node.replica.transfer.relay import NoQuorum, Relays
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
+from node.service.lfs.losses import LostFiles
 from node.service.lfs.relatives import Relatives
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
@@ -57,8 +59,11 @@ class LargeFileService:
         access: Access,
         quotas: QuotaService,
         relatives: Relatives,
+        availability: FileAvailability,
     ) -> None:
         self.relatives = relatives
+        self.availability = availability
+        self.losses = LostFiles(env.clock, availability)
         self._quotas = quotas
         self._env = env
         self._storage = storage
@@ -91,11 +96,13 @@ class LargeFileService:
         self, register: Register, files: Collection[LargeFile]
     ) -> Mapping[LargeFile, NodeError | None]:
         """Map each new or lost file to the reason to refuse its upload, or to ``None``.
-        Only this repository counts (L3)."""
+        Only this repository counts (L3). A file that may be lost is asked for too, because that is
+        safe, and works while a node is down (L8). Raises ``BucketFailed``."""
         refusals: dict[LargeFile, NodeError | None] = {}
-        lost = await self._lost(
-            {register.files[file.sha256].file for file in files if file.sha256 in register.files}
-        )
+        listed = {
+            register.files[file.sha256].file for file in files if file.sha256 in register.files
+        }
+        lost = (await self.availability.check(register, listed)).files
         coming = 0
         for file in files:
             if file.sha256 not in register.files or register.files[file.sha256].file in lost:
@@ -137,6 +144,8 @@ class LargeFileService:
         absent = set(
             await self._storage.store.files.lacking([file for file in files if not file.upload])
         )
+        uploads = [file for file in files if file.upload]
+        absent |= (await self.availability.check(register, uploads)).files
         adds = list[LargeFile]()
         added_bytes = 0
         for file in files:
@@ -169,13 +178,6 @@ class LargeFileService:
             return register
         return replace(
             register, files=register.files.changed(update.files_after(outcome.position.version))
-        )
-
-    async def _lost(self, files: set[LargeFile]) -> set[LargeFile]:
-        remote = {file for file in files if file.upload and self._bucket is not None}
-        lost = {file for file in files - remote if file in self._files.lost}
-        return (
-            lost if self._bucket is None else lost | await in_bucket.missing(self._bucket, remote)
         )
 
     def _refusal(
@@ -312,7 +314,7 @@ class LargeFileService:
         """Streams a file. It must be listed in a repository readable by the client (L3).
         The iterator raises ``NodeError``."""
         return (
-            in_bucket.read(self._bucket, file, offset)
+            self.availability.in_bucket.read(file, offset)
             if file.upload
             else self._files.read(file, offset)
         )

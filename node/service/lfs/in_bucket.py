@@ -1,20 +1,15 @@
-"""Large files in a bucket.
+"""Uploads large files to a bucket, and prunes it.
 The node proxies and hashes the bytes, so clients need no access to the bucket."""
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from collections.abc import AsyncIterator
 from contextlib import aclosing, suppress
-from hashlib import sha256
-
-import structlog
 
 from node.catalog.restoration import awaits_takeover, held_back
-from node.common.tasks import cancel_all
 from node.config import Config
 from node.peers.nodes import Nodes
 from node.ports.errors import (
     BucketFailed,
-    BucketUnavailable,
     FileRefused,
     ReadUnavailable,
     TransportError,
@@ -24,23 +19,17 @@ from node.protocol.messages import UploadPage, Uploads
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
 from node.replica.parts import ClusterView, Environment, Storage
-from node.replica.transfer.file_copies import gathered
+from node.replica.transfer.file_copies import checked
 
 UNNAMED_MS = 86_400_000
 """The minimum age for pruning.
 A newer file may belong to an upload whose change has not been committed yet."""
 QUERY_TIMEOUT_S = 10.0
 ROUNDS_MAX = 5
-LOOKUPS_MAX = 16
-"""The maximum number of concurrent requests to the bucket for one batch."""
-LOOKUP_S = 20.0
-"""The timeout for a whole batch of lookups. git-lfs gives up after 30 s."""
 CHECK_S = 30.0
 """The interval between checks of the bucket while it works."""
 RECHECK_S = 5.0
 """The interval between checks while the bucket is failing."""
-
-log = structlog.get_logger()
 
 
 async def put(
@@ -50,7 +39,7 @@ async def put(
     clock = asyncio.get_running_loop().time
 
     async def paced() -> AsyncIterator[bytes]:
-        async for piece in _checked(file, pieces):
+        async for piece in checked(file, pieces):
             stall.reschedule(clock() + config.body_timeout_s)
             yield piece
             stall.reschedule(None)
@@ -69,58 +58,10 @@ async def _read_back(bucket: Bucket, file: LargeFile) -> None:
     A corrupt file is never recorded, and gets pruned."""
     try:
         async with aclosing(bucket.read(file, 0)) as pieces:
-            async for _ in _checked(file, pieces):
+            async for _ in checked(file, pieces):
                 pass
     except FileRefused as error:
         raise BucketFailed("the file stored in the bucket differs from the upload") from error
-
-
-async def missing(bucket: Bucket, files: Collection[LargeFile]) -> set[LargeFile]:
-    """Return the ``files`` that are not in the bucket. The first failure cancels all lookups."""
-    waiting = iter(files)
-    absent = set()
-
-    async def check_next() -> None:
-        for file in waiting:
-            if not await bucket.has(file):
-                absent.add(file)
-
-    lookups = [asyncio.create_task(check_next()) for _ in range(min(LOOKUPS_MAX, len(files)))]
-    try:
-        async with asyncio.timeout(LOOKUP_S):
-            await asyncio.gather(*lookups)
-    except TimeoutError:
-        raise BucketUnavailable(f"the bucket did not answer within {LOOKUP_S:g} s") from None
-    finally:
-        await cancel_all(lookups)
-    return absent
-
-
-async def read(bucket: Bucket | None, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:
-    if bucket is None:
-        raise BucketFailed("the file is in a bucket, but this node has no lfs_store configured")
-    try:
-        async with aclosing(bucket.read(file, offset)) as pieces:
-            async for piece in pieces if offset else _checked(file, pieces):
-                yield piece
-    except FileRefused as error:
-        log.error("large file damaged", file=file.sha256, upload=file.upload)
-        raise BucketFailed("the bucket's copy is damaged") from error
-
-
-async def _checked(file: LargeFile, pieces: AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Pass the chunks through.
-    If the size or checksum is wrong, raise ``FileRefused`` instead of yielding the last one."""
-    seen = sha256()
-    size = 0
-    async for piece in gathered(pieces):
-        await asyncio.to_thread(seen.update, piece)
-        size += len(piece)
-        if size >= file.size_bytes and seen.hexdigest() != file.sha256:
-            break
-        yield piece
-    if (size, seen.hexdigest()) != (file.size_bytes, file.sha256):
-        raise FileRefused("the content does not match its SHA-256")
 
 
 async def named(config: Config, storage: Storage, nodes: Nodes, prefix: str) -> UploadPage:

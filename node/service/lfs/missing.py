@@ -8,7 +8,7 @@ garbage collection removes them, because ``repo restore-ref`` can bring those co
 """
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Set
 from dataclasses import dataclass
 from hashlib import sha256
 
@@ -104,9 +104,11 @@ class MissingFiles:
             "accepting the loss", self._storage.journal.levels.current.active
         )
 
-    async def of(self, register: Register, wait_s: float) -> Missing:
+    async def of(
+        self, register: Register, wait_s: float, undeliverable: Set[Digest] = frozenset()
+    ) -> Missing:
         """Waits up to ``wait_s`` for the search. An unfinished search continues in the background.
-        The caller checks rights."""
+        The result includes the ``undeliverable`` files. The caller checks rights."""
         if (repacker := self._storage.store.repacker) is None:
             return Missing()
         if register.marked_packs and register.dropped > register.marked:
@@ -124,9 +126,11 @@ class MissingFiles:
         unlisted = self._known(register).unlisted
         complete = self._is_searched(register)
         lost = self._access.state.repository(register.repository).lost_files
-        if len(unlisted) > NAMES_INLINE_MAX:
-            return await asyncio.to_thread(_missing, register, unlisted, lost, complete)
-        return _missing(register, unlisted, lost, complete)
+        if len(unlisted) + len(undeliverable) > NAMES_INLINE_MAX:
+            return await asyncio.to_thread(
+                _missing, register, unlisted, lost, complete, undeliverable
+            )
+        return _missing(register, unlisted, lost, complete, undeliverable)
 
     def _known(self, register: Register) -> _Search:
         """Returns the cached search result if it is still valid, and otherwise an empty result."""
@@ -182,12 +186,16 @@ def _packs(register: Register) -> frozenset[Digest]:
 
 
 def _missing(
-    register: Register, unlisted: Collection[Digest], lost: Collection[str], complete: bool
+    register: Register,
+    unlisted: Collection[Digest],
+    lost: Collection[str],
+    complete: bool,
+    undeliverable: Set[Digest] = frozenset(),
 ) -> Missing:
     """Filters out the files that an admin has accepted as lost. A record identifies up to
     ``LOST_FILES_MAX`` such files by name prefix. For more files, it stores one checksum of all
     names, so all files are reported again if the set changes."""
-    names = sorted(name for name in unlisted if name not in register.files)
+    names = sorted({name for name in unlisted if name not in register.files} | undeliverable)
     accepted = set(lost)
     checksum = sha256("".join(names).encode()).hexdigest()
     files = (

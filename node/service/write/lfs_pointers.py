@@ -12,6 +12,7 @@ from node.protocol.model.ids import Digest
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
+from node.replica.transfer.availability import FileAvailability
 from node.service.write.revalidation import Revalidation
 
 OPTION = b"missing-files"
@@ -29,6 +30,9 @@ class Adopter(Protocol):
     async def adopt(
         self, register: Register, names: Collection[Digest], *, by: Credential
     ) -> Register: ...
+
+    @property
+    def availability(self) -> FileAvailability: ...
 
 
 def looks_like_a_move(
@@ -49,13 +53,14 @@ async def lacking_files(
     quarantine: Quarantine,
     revalidation: Revalidation,
     adopt: Callable[[Register, Collection[Digest]], Awaitable[Register]] | None,
+    availability: FileAvailability,
     *,
     with_git: bool,
 ) -> set[Digest]:
-    """Returns the large files that the push needs and the repository lacks. ``adopt`` first adds
-    files from related repositories. Only new pointers count, because git also copies existing
-    objects into a pack as delta bases. If ``with_git`` is false, the pack is searched only if it
-    can be read in memory."""
+    """Returns the large files that the push needs and the repository lacks or has lost (L8).
+    ``adopt`` first adds files from related repositories. Only new pointers count, because git also
+    copies existing objects into a pack as delta bases. If ``with_git`` is false, the pack is
+    searched only if it can be read in memory."""
     pointers = await quarantine.pointers(with_git=with_git)
     if not pointers:
         return set()
@@ -64,17 +69,23 @@ async def lacking_files(
     if any(file not in register.files for file in pointers.values()):
         await revalidation.moved()
         register = (await replicas.get(name.key)).register
-    lacking = {oid: file for oid, file in pointers.items() if file not in register.files}
+    listed = {register.files[file].file for file in pointers.values() if file in register.files}
+    unavailable = await availability.check(register, listed)
+    present = {file.sha256 for file in listed - unavailable.files}
+    lacking = {oid: file for oid, file in pointers.items() if file not in present}
     if not lacking:
         return set()
 
     staying = [each.pack for each in register.packs.values() if each.version > register.marked]
     known = await quarantine.known(lacking, staying)
     files = {file for oid, file in lacking.items() if oid not in known}
+    if any(file.sha256 in files for file in unavailable.unknown):
+        unavailable.require_known()
+    lost = {file.sha256 for file in unavailable.lost}
     # Only new pointers count: another client may have planted an old pointer to a private file.
     if adopt and files:
         register = await adopt(register, files)
-    return {file for file in files if file not in register.files}
+    return {file for file in files if file in lost or file not in register.files}
 
 
 def refusal(files: Collection[Digest]) -> str:

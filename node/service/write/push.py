@@ -380,7 +380,13 @@ class Pushes:
             register = (await self._replicas.get(name.key)).register
             with_git = push.has_files or looks_like_a_move(register, push.updates, quarantine)
             return await lacking_files(
-                self._replicas, name, quarantine, push.revalidation, adopt, with_git=with_git
+                self._replicas,
+                name,
+                quarantine,
+                push.revalidation,
+                adopt,
+                self._files.availability,
+                with_git=with_git,
             )
         except NodeError:
             if push.has_files:

@@ -1,12 +1,13 @@
 """Stores large files through S3's HTTP API.
 
 A file's key is ``PREFIX/SHA256/UPLOAD``. Each upload has a key of its own, so no upload overwrites
-a file, and no deletion removes a later upload of the same bytes.
+a file, and no deletion removes a later upload of the same bytes. ``PREFIX/damaged`` lists the
+files that were found damaged, one on each line, as ``SHA256/UPLOAD SIZE``.
 """
 
 import re
 from base64 import b64encode
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Sequence
 from contextlib import aclosing, suppress
 from hashlib import sha256
 
@@ -24,11 +25,13 @@ from node.storage.s3.operations import BucketAddress, Fields
 
 RETRY_PAUSES_S = (0.1, 0.4, 1.0)
 """They are short, because git-lfs waits for only 30 s."""
+LIST_BYTES_MAX = 2 * 1024**2
 
 _PROBE = LargeFile(Digest(sha256(b"0").hexdigest()), 1, "probe")
 _MISMATCH = LargeFile(_PROBE.sha256, 1, "mismatch")
 _KEY = re.compile(r"([0-9a-f]{64})/([0-9a-z]+-[0-9a-f-]{1,64})")
 """Keys that do not match this pattern are never listed, and therefore never deleted."""
+_DAMAGED = re.compile(rf"^{_KEY.pattern} ([0-9]{{1,18}})$", re.MULTILINE)
 
 
 class S3Bucket:
@@ -40,6 +43,7 @@ class S3Bucket:
         self.verifies = False
         name, _, prefix = config.lfs_store.removeprefix("s3://").partition("/")
         self._prefix = f"{prefix}/" if prefix else ""
+        self._list_key = f"{self._prefix}damaged"
         source = CredentialSource(
             config.lfs_access_key,
             config.lfs_secret_key,
@@ -144,6 +148,27 @@ class S3Bucket:
                 refusal = await self._client.refusal("HeadObject", answer)
                 raise refusal.brief()
             return answer.status == 200 and answer.content_length == file.size_bytes
+
+    async def damaged(self) -> Sequence[LargeFile]:
+        """A 403 counts as an absent list, as in ``has``. An empty list gets 416."""
+        content = b""
+        async with self._client.stream(
+            "GetObject", Key=self._list_key, Range="bytes=0-", expected=(200, 206, 403, 404, 416)
+        ) as answer:
+            async for piece in answer.content.iter_chunked(PIECE_BYTES):
+                content += piece
+                if len(content) > LIST_BYTES_MAX:
+                    raise BucketFailed("the bucket's list of damaged files is too long")
+        rows = _DAMAGED.findall(content.decode(errors="replace")) if answer.ok else []
+        return [LargeFile(Digest(name), int(size), upload) for name, upload, size in rows]
+
+    async def set_damaged(self, files: Sequence[LargeFile]) -> None:
+        lines = (f"{file.sha256}/{file.upload} {file.size_bytes}\n" for file in files)
+        content = "".join(lines).encode()
+        described = self._describing(LargeFile(Digest(sha256(content).hexdigest()), len(content)))
+        fields = {**described, "Key": self._list_key}
+        async with self._client.stream("PutObject", content, **fields):
+            pass
 
     async def older(self, prefix: str, before_ms: int) -> AsyncGenerator[LargeFile, None]:
         async with aclosing(self._client.pages(self._prefix + prefix)) as pages:

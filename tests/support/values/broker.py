@@ -82,6 +82,8 @@ from node.protocol.model.ids import (
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import (
+    FileQuery,
+    FileReport,
     Latest,
     LatestPage,
     Locate,
@@ -275,6 +277,8 @@ EVERY_KIND: tuple[Message, ...] = (
     PushReport(True, 7, 3),
     LockQuery(("ada",), (REPO, "a.psd")),
     LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
+    FileQuery((LargeFile(PACK.sha256, 48_000_000),)),
+    FileReport((PACK.sha256,), ()),
     UseQuery((PACK.sha256,)),
     UseReport(((PACK.sha256, 20_818),), 20_800),
     Enrolment(True, 2),

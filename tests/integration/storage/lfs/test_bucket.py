@@ -6,7 +6,6 @@ import os
 from collections.abc import AsyncIterator, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -17,7 +16,7 @@ from node.catalog.restoration import Restoration
 from node.ports.errors import BucketFailed, FileRefused, ReadUnavailable
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.service.lfs import in_bucket
+from node.replica.transfer import bucket_copies
 from node.storage.s3.client import Retries
 from tests.support.asgi import ask
 from tests.support.fakes.s3 import Bucket, bucket
@@ -91,8 +90,7 @@ async def test_corrupt_content_is_neither_stored_nor_served(
     server.fault = "rots"
     with pytest.raises(BucketFailed, match="damaged"):
         await download(cluster, B, LOGO)
-    assert not await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)])
-    server.objects.clear()
+    server.fault = ""
     assert await cluster[C].service.files.offer(await cluster.read(C), [file_of(LOGO)]), (
         "it may be sent again"
     )
@@ -139,14 +137,14 @@ async def test_a_batch_request_returns_429_only_for_retryable_bucket_errors(
 
 
 async def test_the_files_of_a_batch_are_looked_up_concurrently():
-    files = [file_of(bytes(size)) for size in range(3 * in_bucket.LOOKUPS_MAX)]
-    together = asyncio.Barrier(in_bucket.LOOKUPS_MAX)
+    files = [file_of(bytes(size)) for size in range(3 * bucket_copies.LOOKUPS_MAX)]
+    together = asyncio.Barrier(bucket_copies.LOOKUPS_MAX)
 
     async def has(file):
         await together.wait()
         return file.size_bytes % 2
 
-    assert await in_bucket.missing(SimpleNamespace(has=has), files) == set(files[::2])
+    assert await bucket_copies.matching(files, has) == set(files[1::2])
 
 
 async def test_offering_a_lost_file_for_upload_needs_no_permission_to_list_the_bucket(
