@@ -69,13 +69,17 @@ class CredentialStore:
             return self.own(url)
         if self._home.exists and processes.running(node) is None:
             return ""  # the node is down, so anything listening on its port is another process
-        return "" if _is_open(cluster) else self.operator(node.id) or self.own(url)
+        # An open cluster needs no token, but exempts a restore only if it is an operator's.
+        return self.operator(node.id) or ("" if _is_open(cluster) else self.own(url))
 
     def sign_in_code(self, url: str) -> str:
         """Returns the code that signs an operator in to the web UI at ``url``, or an empty string
         for other users."""
         from node.access import operators
 
+        cluster = self._cluster()
+        if cluster and _is_open(cluster):
+            return ""
         signed = self.secret(url) in [secret for _, secret in self._signed.values() if secret]
         return self._sign(operators.PAGE) if signed else ""
 

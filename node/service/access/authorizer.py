@@ -108,6 +108,8 @@ SHARED_BYTES_MAX = 512
 """The size of the largest entry that is cached."""
 
 EVERYBODY = Who("anonymous", Right.OPERATOR, CLUSTER)
+"""Any caller of an open cluster. An exemption from a node's settings is no right, and depends on
+``Credential.operator`` instead."""
 
 log = structlog.get_logger()
 

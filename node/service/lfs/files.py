@@ -243,7 +243,7 @@ class LargeFileService:
         # Limit uploads per account: a client can hold a slot indefinitely, and can create any
         # number of repositories or tokens.
         account = RepoId(name.key if self._access.open else who.holder.partition("/")[0])
-        is_exempt = restores and who.may is Right.OPERATOR
+        is_exempt = restores and by.operator
         refusal = self._room_refusal(register, file) if is_exempt else self._refusal(register, file)
         if refusal:
             raise refusal

@@ -3,7 +3,8 @@
 Such a push goes to a repository that a restore has created, and changes no existing ref. It brings
 back what a cluster has accepted before, so it is exempt from the policy that its sender could
 change anyway. For a cluster admin, that is the quotas. For an operator, it is also ``pre_receive``
-and the limits on a pack's size.
+and the limits on a pack's size. Those are settings of the nodes, so the request must be signed with
+a node's key even in an open cluster, where everybody has an operator's rights.
 """
 
 from collections.abc import Sequence
