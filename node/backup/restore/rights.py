@@ -23,6 +23,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cached_property
 
+from node.access import operators
 from node.access.basis import with_bases
 from node.access.hooks import PREFIX
 from node.access.log import by_part
@@ -48,7 +49,7 @@ from node.client import renames
 from node.client.errors import CommandError, Exit
 from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
 from node.client.records import Patch, change, is_begun, records, renames_in
-from node.client.rest import get
+from node.client.rest import authorization, get
 from node.client.restoration import restoration_at
 from node.client.wording import some
 from node.protocol.model.ids import RepoId
@@ -202,6 +203,8 @@ class Rights:
     @property
     def by_operator(self) -> bool:
         """Whether the caller is exempt from ``pre_receive`` and the limits on size."""
+        if self._caller.get("access") == "open":
+            return operators.PREFIX in authorization(self._source.url).get("Authorization", "")
         return self._caller.get("may") == "operator"
 
     @property
