@@ -58,6 +58,17 @@ class ScheduledBackup(TypedDict):
     verification: BackupTask
 
 
+class BucketLocation(TypedDict, total=False):
+    """The part of a schedule's encrypted settings that grants no access."""
+
+    endpoint: Annotated[str | None, "Absent for Amazon's."]
+    region: str
+    virtual_host: bool
+    role: bool
+    ca: str
+
+
 class ScheduledBackups(TypedDict):
     schedules: list[ScheduledBackup]
     plans: NotRequired[Annotated[list[dict[str, Any]], "As they are stored. Since 0.8.0."]]
+    bucket: NotRequired[Annotated[BucketLocation, "If this node can decrypt it. Since 0.9.0."]]

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import msgspec
 
-from node.answers.backups import ScheduledBackup, ScheduledBackups
+from node.answers.backups import BucketLocation, ScheduledBackup, ScheduledBackups
 from node.catalog.backup_schedules import Plan, basis_of_plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeAnswer, get, request
@@ -25,6 +25,15 @@ class PresentSchedule(NamedTuple):
 
 def schedules_at(url: str) -> list[ScheduledBackup]:
     return _read(url)["schedules"]
+
+
+def scheduled_bucket(url: str, name: str) -> BucketLocation | None:
+    """Returns ``None`` unless a backup to this bucket is scheduled, and the node says where it is.
+    A node of 0.8.0 never does."""
+    found = _read(url)
+    if all(each["destination"] != name for each in found["schedules"]):
+        return None
+    return found.get("bucket")
 
 
 def present_schedule(url: str, node: str) -> PresentSchedule:

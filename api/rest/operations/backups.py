@@ -97,7 +97,11 @@ class BackupRoutes:
             raise problem("invalid-request", f"Nothing was changed: {error}.") from error
         backups = self._service.backups
         plans = [msgspec.to_builtins(each.plan) for each in backups.current.values()]
-        return answer(ScheduledBackups(schedules=backups.reports(), plans=plans))
+        found = ScheduledBackups(schedules=backups.reports(), plans=plans)
+        location = await backups.bucket_location()
+        if location is not None:
+            found["bucket"] = location
+        return answer(found)
 
 
 def _key(node: str) -> str:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from node.catalog.backup_schedules import Hours, Plan, offset_minutes
 from node.client.errors import CommandError, Exit
 from node.client.wording import counted
+from node.command.schedule.reach import with_same_reach
 
 NIGHTLY_FOLDER = {"last": 30}
 USUAL = {"hourly": 24, "daily": 30, "monthly": 12}
@@ -77,14 +78,15 @@ class PlanOptions:
         )
 
     def updated(self, present: Plan, given: Container[str]) -> Plan:
-        """Changes only the options that were ``given``. Raises ``CommandError``."""
+        """Changes only the options that were ``given``, and keeps the reach of the others.
+        Raises ``CommandError``."""
         new = self.plan(present.destination, present.node)
         if self._counts() and not present.keep:
             advice = "to keep fewer, omit --update, and give all options"
             raise CommandError(f"the schedule already keeps all backups; {advice}", Exit.USAGE)
-        plan = replace(present, keep={} if self.keep_all else {**present.keep, **self._counts()})
-        if "every" in given:
-            plan = replace(plan, every_h=new.every_h)
+        every_h = new.every_h if "every" in given else present.every_h
+        keep = with_same_reach(present, every_h, self._counts()) | self._counts()
+        plan = replace(present, every_h=every_h, keep={} if self.keep_all else keep)
         if "at" in given:
             plan = replace(plan, at_minute=new.at_minute, zone=new.zone)
         if "verify_every" in given:

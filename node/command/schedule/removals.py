@@ -9,11 +9,15 @@ from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.wording import counted, some
 from node.command.schedule.options import what_is_kept, when
+from node.command.schedule.reach import reach, reach_h
 
 
 def dropped_settings(old: ScheduledBackup, new: Plan, new_at: str) -> Iterator[str]:
     """``new_at`` is the time of the new plan, in UTC."""
     yield from dropped_retention(old["keep"], new.keep)
+    if 0 < reach_h(new.keep, new.every_h) < reach_h(old["keep"], old["every_hours"]):
+        before = reach(old["keep"], old["every_hours"])
+        yield f"shorten the reach of the backups from {before} to {reach(new.keep, new.every_h)}"
     if (old["every_hours"], old["at"]) != (new.every_h, new_at):
         yield f"stop backing up {when(old['every_hours'], old['at'])}"
     days = old["verify_every_days"]

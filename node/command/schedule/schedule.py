@@ -18,7 +18,7 @@ import typer
 
 from node.answers.backups import ScheduledBackup
 from node.answers.nodes import Health
-from node.backup import Destination, check_destination, secrets_of, storable
+from node.backup import Destination, check_destination, is_url, secrets_of, storable
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, first_alive, get
@@ -27,6 +27,7 @@ from node.client.schedules import (
     present_schedule,
     remove_schedule,
     request_run,
+    scheduled_bucket,
     schedules_at,
     set_schedule,
 )
@@ -39,7 +40,9 @@ from node.command.options import Confirm, From
 from node.command.output import Output, facts
 from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
+from node.command.schedule.location import updated_destination
 from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
+from node.command.schedule.reach import reach
 from node.command.schedule.removals import deleted_backups, dropped_retention, dropped_settings
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
@@ -78,7 +81,10 @@ def schedule_backup(
         bool,
         typer.Option(
             "--update",
-            help="Change only the given times and --keep options of the destination's schedule.",
+            help=(
+                "Change only the given options of the destination's schedule. With a shorter "
+                "interval, the backups still reach as far back."
+            ),
         ),
     ] = False,
     show: Annotated[bool, typer.Option("--show", help="Show the schedules and results.")] = False,
@@ -112,9 +118,11 @@ def schedule_backup(
         command.run_now(path)
     elif off:
         command.remove(path)
+    elif path and update:
+        redone(lambda: command.set(command.destination_to_update(path, store), options, given))
     elif path:
         destination = destination_of(path, store)
-        redone(lambda: command.set(destination, options, given if update else None))
+        redone(lambda: command.set(destination, options, None))
 
 
 class _Command:
@@ -124,6 +132,20 @@ class _Command:
         self._output = output
         self._confirm = confirm
         self._dry_run = dry_run
+
+    def destination_to_update(self, path: str, store: StoreOptions) -> Destination:
+        if not is_url(path):
+            return destination_of(path, store)
+        stored = scheduled_bucket(self._url(), path.rstrip("/"))
+        if stored is not None:
+            return updated_destination(path, store, stored)
+        destination = destination_of(path, store)
+        if not destination.endpoint:
+            self._output.warning(
+                "this node does not tell the schedule's endpoint, so Amazon's is assumed; "
+                "for another server, give the --s3 options again"
+            )
+        return destination
 
     def set(
         self, destination: Destination, options: PlanOptions, only: Container[str] | None
@@ -213,6 +235,11 @@ class _Command:
             f"let {runner} back up the cluster to {plan.destination}, now and {times}",
             f"keep {what_is_kept(dict(plan.keep))}",
         ]
+        if plan.keep:
+            steps.append(f"let the backups reach back {reach(plan.keep, plan.every_h)}")
+        if not plan.node:
+            server = destination.endpoint or "Amazon S3"
+            steps.append(f"find the bucket at {server}, in the region {destination.region}")
         if plan.verify_days:
             steps.append(f"verify the backups now and every {plan.verify_days} days")
         steps.append(_keys_step(destination))
@@ -396,6 +423,8 @@ def _facts(schedule: ScheduledBackup) -> dict[str, object]:
     else:
         times = when(schedule["every_hours"], schedule["at"])
         plan = {"when": times, "keeps": what_is_kept(schedule["keep"])}
+        if schedule["keep"]:
+            plan["reach"] = reach(schedule["keep"], schedule["every_hours"])
     return {
         "destination": schedule["destination"] + (f" on {node}" if node else ""),
         **plan,

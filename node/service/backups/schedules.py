@@ -4,13 +4,15 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 
+import msgspec
 import structlog
 from msgspec.structs import replace
 
 from node.access.basis import BasisChanged
 from node.access.records import RecordRefused
-from node.answers.backups import ScheduledBackup
+from node.answers.backups import BucketLocation, ScheduledBackup
 from node.catalog.backup_schedules import (
+    BUCKET_KEY,
     FALLBACKS_MAX,
     Plan,
     Schedule,
@@ -67,6 +69,16 @@ class BackupSchedules:
         if self.own_timer and not self.allowed:
             schedules[self.own_timer.plan.key] = self.own_timer
         return [report(each, now_ms, held=self.is_held(each)) for each in schedules.values()]
+
+    async def bucket_location(self) -> BucketLocation | None:
+        """Decoding drops the fields that the type lacks, and with them every secret."""
+        schedule = self.current.get(BUCKET_KEY)
+        if schedule is None:
+            return None
+        try:
+            return msgspec.json.decode(await self.decrypt(schedule.secrets), type=BucketLocation)
+        except (KeyRefused, msgspec.DecodeError):
+            return None
 
     async def refresh(self) -> None:
         await self._catalog.refresh()

@@ -1,14 +1,19 @@
 """The plan that the options of ``schedule-backup`` make, and what it takes from an earlier one."""
 
 import time
+from itertools import product
+from typing import get_args
 
 import pytest
 from msgspec.structs import replace
 
-from node.catalog.backup_schedules import Plan
+from node.catalog.backup_schedules import Hours, Plan
 from node.client.errors import CommandError
+from node.command.options import StoreOptions
+from node.command.schedule.location import updated_destination
 from node.command.schedule.options import USUAL, PlanOptions
-from node.command.schedule.removals import dropped_retention
+from node.command.schedule.reach import reach, reach_h
+from node.command.schedule.removals import dropped_retention, dropped_settings
 
 
 @pytest.fixture
@@ -62,3 +67,60 @@ def test_an_update_never_makes_a_schedule_delete_that_has_kept_everything():
     old = Plan("/backup", "node-1", every_h=1, at_minute=5, keep={})
     with pytest.raises(CommandError, match="already keeps all"):
         PlanOptions(keep_monthly=36).updated(old, {"keep_monthly"})
+
+
+@pytest.mark.parametrize(
+    "keep", [{"last": 30}, {"last": 2}, {"hourly": 48}, {"last": 50, "daily": 7}, USUAL, {}]
+)
+def test_no_change_of_the_interval_shortens_the_reach(keep):
+    for before_h, after_h in product(get_args(Hours), repeat=2):
+        old = Plan("/backup", "node-1", every_h=before_h, keep=keep)
+        new = PlanOptions(every=after_h).updated(old, {"every"})
+        assert reach_h(new.keep, after_h) >= reach_h(keep, before_h), (before_h, after_h)
+        assert bool(new.keep) == bool(keep)
+
+
+@pytest.mark.parametrize(
+    ("counts", "keep", "said"),
+    [
+        ({}, {"last": 30, "daily": 30}, "30 days"),
+        ({"keep_monthly": 3}, {"last": 30, "daily": 30, "monthly": 3}, "3 months"),
+        ({"keep": 30}, {"last": 30}, "30 hours"),
+        ({"keep_daily": 7}, {"last": 30, "daily": 7}, "7 days"),
+    ],
+)
+def test_only_the_operator_shortens_the_reach_and_is_told_so(counts, keep, said):
+    old = Plan("/backup", "node-1", keep={"last": 30})
+    new = PlanOptions(every=1, **counts).updated(old, {"every", *counts})
+    assert new.keep == keep
+    assert reach(new.keep, 1) == said
+
+    report = {"keep": old.keep, "every_hours": 24, "at": "00:00", "verify_every_days": 0}
+    warning = f"shorten the reach of the backups from 30 days to {said}"
+    is_shorter = said in ("30 hours", "7 days")
+    assert (warning in dropped_settings(report, new, "00:00")) == is_shorter
+
+
+STORED = {"endpoint": "https://s3.example.org", "region": "eu-1", "virtual_host": True, "ca": "PEM"}
+
+
+@pytest.fixture
+def other_environment(monkeypatch):
+    monkeypatch.delenv("SSL_CERT_FILE", raising=False)
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "key")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    monkeypatch.setenv("AWS_ENDPOINT_URL_S3", "https://other.example.org")
+    monkeypatch.setenv("AWS_REGION", "other-1")
+
+
+@pytest.mark.parametrize("stored", [STORED, {"endpoint": None, "region": "eu-1"}])
+def test_an_update_keeps_the_location_of_the_bucket(other_environment, stored):
+    found = updated_destination("s3://company/git", StoreOptions(no_encryption=True), stored)
+    assert {name: getattr(found, name) for name in stored} == stored
+
+
+def test_an_update_moves_the_bucket_if_an_option_says_so(other_environment):
+    given = StoreOptions(no_encryption=True, s3_endpoint="https://new.example.org")
+    found = updated_destination("s3://company/git", given, STORED)
+    assert found.endpoint == "https://new.example.org"
+    assert found.region == "eu-1"

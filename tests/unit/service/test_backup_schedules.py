@@ -2,6 +2,7 @@
 was completed. The backups themselves are scripted."""
 
 import asyncio
+import json
 from contextlib import asynccontextmanager
 from datetime import datetime
 from math import inf
@@ -311,6 +312,19 @@ async def test_secrets_are_stored_encrypted_and_outlast_a_rotation_of_the_key(tm
         await cluster[A].service.backups.request_run("operator", BUCKET_KEY)
         await cluster.reaches("failed")
         assert "cannot decrypt the schedule's secrets" in cluster.shown(B)["detail"]
+
+
+@simulated
+async def test_a_node_tells_where_the_bucket_is_but_no_secret(tmp_path):
+    location = {"endpoint": "https://s3.example.org", "region": "eu-1", "virtual_host": True}
+    secrets = {"secret": "AGE", "access_key": "key", "secret_key": "secret"}
+    async with with_hook_key(tmp_path) as cluster:
+        backups = cluster[A].service.backups
+        assert await backups.bucket_location() is None
+        await cluster.schedule(BUCKET, json.dumps(location | secrets))
+        assert await backups.bucket_location() == location
+        write_hook_keys(tmp_path / "hook.key", [new_hook_key()])
+        assert await backups.bucket_location() is None
 
 
 @simulated
