@@ -1,7 +1,7 @@
 """Imports or updates one repository. Several threads may do so at once, for different repositories.
 
 1. Stock git lists the source, with this user's own settings and passwords. ``selection.py`` chooses
-   the refs.
+   the refs, and ``events.py`` warns if webhooks would get many events for them.
 2. The repository is created, so that a bad name or a missing right is reported before a long
    download.
 3. Stock git creates or updates a local copy (``workspace.py``). Nothing is written until the whole
@@ -41,6 +41,7 @@ from node.client.uploads import upload_all
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.common.text.import_source import creation_key, source_digest
+from node.importing.events import expected_events, hooks_of, review_events
 from node.importing.large_files import absent_from, collect
 from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.plan import Plan, plan
@@ -98,6 +99,10 @@ class Job:
     """See ``Remote`` for ``quiet`` and ``retry``."""
     client_url: str = ""
     """The cluster's URL in advice, if clients use another one than this command."""
+    confirm: Callable[[str], None] = lambda question: None
+    """Asks whether webhooks may get many events. It raises ``CommandError`` to decline."""
+    has_reviewed_events: bool = False
+    """Whether the caller has done that already, for several repositories at once."""
 
 
 class _FilesMissing(CommandError):
@@ -163,6 +168,8 @@ class _Import:
         selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
         candidates = (self._job.head, branch_in(listing))
         head = next((ref for ref in candidates if ref in selected.refs), None)
+        if not self._job.has_reviewed_events:
+            self._review_events(selected)
 
         if not (self._job.update and get(self._url, self._path).ok):
             self._create(head, selected.object_format)
@@ -203,6 +210,11 @@ class _Import:
             there, here, prune=True, is_imported=selection.accepts, is_ancestor=self._is_ancestor
         )
         return steps.losses(here, self._is_ancestor)
+
+    def _review_events(self, selection: Selection) -> None:
+        hooks = hooks_of(self._url, self._name)
+        expected = expected_events(self._url, self._name, hooks, selection, prune=self._job.prune)
+        review_events(expected, self._reporter, self._job.confirm)
 
     def _create(self, head: str | None, object_format: ObjectFormat | None) -> None:
         body = {"repo_id": str(self._repository), **({"head": head} if head else {})}

@@ -134,6 +134,7 @@ def import_(
         skip_invalid_refs=skip_invalid_refs,
         missing_files=missing_files,
         client_url=client_url,
+        confirm=confirm,
     )
     # A preview reads the source once more, so a script gets only the report of the run.
     if prune and not dry_run and confirm is not never_ask:

@@ -18,6 +18,7 @@ from node.client.repositories import path_of, repository_name
 from node.client.rest import get, refuse
 from node.client.sending.pieces import refs_of
 from node.client.wording import counted
+from node.importing.events import Events, expected_events, hooks_of
 from node.importing.hosts import states, topics
 from node.importing.hosts.api import AFTER_ERROR, SourceApi
 from node.importing.hosts.listing import Host
@@ -131,6 +132,17 @@ class Mover:
             if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
+
+    def events(self, move: Move) -> list[Events]:
+        """Returns the many events that webhooks would get. It lists the source only if a hook
+        covers the repository."""
+        hooks = hooks_of(self._url, move.name)
+        if not hooks:
+            return []
+        job = self._wanted
+        source = Remote(move.source, job.git_settings, job.quiet, partial(self._retry, move))
+        selection = select(source.listing(), LOWEST, skip_invalid=job.skip_invalid_refs)
+        return expected_events(self._url, move.name, hooks, selection, prune=job.prune)
 
     def losses(self, move: Move) -> list[str]:
         """Describes what ``--prune`` would delete or overwrite, and writes nothing."""

@@ -2,8 +2,8 @@
 
 1. The source's API lists the repositories (``listing.py``). Each gets a name (``plan.py``), and its
    state decides whether it can be imported and has a wiki (``states.py``).
-2. Each repository is imported with its settings and releases (``mover.py``), and then each wiki. A
-   failure does not stop the other imports.
+2. After one question about webhook events (``events.py``), each repository is imported with its
+   settings and releases (``mover.py``), and then each wiki. A failure does not stop the others.
 3. Both sides are read again and compared, because the source may have changed during a long run.
    That includes the list.
 4. What stays behind is counted (``left_behind.py``), and earlier imports that the list lacks are
@@ -27,6 +27,7 @@ from node.client.progress import Reporter
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.store import clean_token
 from node.client.wording import counted
+from node.importing.events import Events, review_events
 from node.importing.hosts import left_behind, states, unlisted
 from node.importing.hosts.api import TOKEN_VARIABLE, SourceApi
 from node.importing.hosts.hosted import HostedRepository
@@ -48,7 +49,10 @@ def import_all(
 ) -> OwnerOutcome:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to
     the source owner."""
-    run = _planned(url, wanted, reporter, jobs, exclude)
+    run = _planned(url, replace(wanted, has_reviewed_events=True), reporter, jobs, exclude)
+    with reporter.waiting("looking for webhooks …"):
+        expected = run.events()
+    review_events(expected, reporter, wanted.confirm)
     run.copy()
     problem = ""
     moves = run.moves
@@ -148,6 +152,13 @@ class _Run:
         self._each(examine, [move for move in self.moves if move.result == "waiting"])
         problems = [f"{move.name}: {move.problem}" for move in self.moves if move.code]
         return Preview(losses, problems)
+
+    def events(self) -> list[Events]:
+        """A repository whose events cannot be counted fails, so that it sends none unannounced."""
+        found = list[Events]()
+        waiting = [move for move in self.moves if move.result == "waiting"]
+        self._each(lambda move: found.extend(self.mover.events(move)), waiting)
+        return found
 
     def copy(self) -> None:
         """Wikis come last, because a new wiki is no more visible than its repository."""
