@@ -14,7 +14,7 @@ import asyncio
 from collections import Counter
 from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access import hook_rights
@@ -61,12 +61,32 @@ REMEMBERED_MAX = 1000
 Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
 
 
+@dataclass(frozen=True, slots=True)
+class Job:
+    """One repository to bring up to date on one mirror."""
+
+    name: str
+    mirror: Hook
+    seen: Register
+    """The repository as this node had it when the job began."""
+    taken: int
+    """The version at which the target was last complete."""
+
+    @property
+    def repository(self) -> RepoId:
+        return self.seen.repository
+
+    @property
+    def progress_key(self) -> tuple[str, RepoId, int, int]:
+        hook = id_of(self.name, self.mirror)
+        return hook, self.repository, self.taken, self.seen.deleted_at_version
+
+
 @dataclass(slots=True)
 class Update:
     """What an update has read on both sides, and what it is going to write."""
 
-    name: str
-    mirror: Hook
+    job: Job
     remote: Remote
     theirs: Mapping[str, Oid]
     register: Register
@@ -164,16 +184,17 @@ class MirrorDelivery:
         register = (await self._replicas.get(repository)).register
         if not (register.exists and self._covers(name, repository)):
             return taken
-        self._check(name, mirror, repository)
+        job = Job(name, mirror, register, taken)
+        self._check(job)
         is_known = taken > register.deleted_at_version
         if is_known and not await self._history(mirror, register).has_news(taken, version):
             return version
 
-        updating = asyncio.create_task(self._update_fully(name, mirror, register, taken))
+        updating = asyncio.create_task(self._update_fully(job))
         try:
             await asyncio.wait([updating], timeout=WATCH_S)
             while not updating.done():
-                self._check_running(name, mirror, repository)
+                self._check_running(job)
                 await asyncio.wait([updating], timeout=WATCH_S)
             return updating.result()
         except MirrorFailed:
@@ -182,27 +203,28 @@ class MirrorDelivery:
         finally:
             await cancel_all([updating])
 
-    async def _update_fully(self, name: str, mirror: Hook, seen: Register, taken: int) -> int:
+    async def _update_fully(self, job: Job) -> int:
         for _ in range(PASSES_MAX):
-            sent = await self._update(name, mirror, seen, taken)
+            sent = await self._update(job)
             if sent:
                 self.results["ok"] += 1
-                self._failures.pop((name.removeprefix(PREFIX), seen.repository), None)
+                self._failures.pop((job.name, job.repository), None)
                 return sent
         raise Superseded
 
-    async def _update(self, name: str, mirror: Hook, seen: Register, taken: int) -> int | None:
+    async def _update(self, job: Job) -> int | None:
         """Returns the version that was sent, or ``None`` if another pass must follow."""
-        update = await self._prepare(name, mirror, seen, taken)
-        register, remote, plan = update.register, update.remote, update.plan
-        failures = self._failures_of(mirror, register, remote)
+        update = await self._prepare(job)
+        register = update.register
+        plan = update.plan
+        failures = self._failures_of(job, update.remote)
         writer = self._writer(update, failures)
         await writer.send_refs(plan.writes)
         written = [each for each in plan.writes if each.ref not in writer.left]
         if await self._has_returned(register, written):
             return None
 
-        history = self._history(mirror, register)
+        history = self._history(job.mirror, register)
         owed = await self._owed_files(register, plan, history, update.span)
         owed = await writer.send_files({**update.progress.owed, **writer.missing, **owed})
         for file in await history.optional([each for each in owed if each not in register.files]):
@@ -210,30 +232,29 @@ class MirrorDelivery:
         if writer.left and not failures.refs:
             return None  # the default branch had failed, and has arrived by overtaking
 
-        key = _progress_key(name, mirror, register, taken)
         version = register.position.version
         left = frozenset((*writer.left, *(each.ref for each in plan.conflicts)))
         if not (left or owed):
-            self._progress.pop(key, None)
+            self._progress.pop(job.progress_key, None)
             return version
         unsent = frozenset(filter(update.is_unsent, left))
-        self._progress[key] = Progress(version, left, unsent, owed)
+        self._progress[job.progress_key] = Progress(version, left, unsent, owed)
         shown = self._access.state.lists.shown(register)
-        problems = Problems(remote.mirror, shown, register, failures)
+        problems = Problems(update.remote.mirror, shown, register, failures)
         error = problems.error(plan.conflicts, update.permits, owed)
         error.has_more = writer.has_more
         raise error
 
     async def _overtake(self, slow: Update, failures: Failures) -> None:
         """Sends the default branch beside a slow update, if it has moved or its retry is due."""
-        name, seen, head = slow.name, slow.register, slow.register.head
-        present = (await self._replicas.get(seen.repository)).register
+        head = slow.register.head
+        present = (await self._replicas.get(slow.job.repository)).register
         has_moved = present.refs.get(head) != slow.newest.refs.get(head)
         if present.head != head or not (has_moved or failures.is_head_due(head, self._clock.now())):
             return
-        mirror = self._check_running(name, slow.mirror, seen.repository)
+        job = replace(self._check_running(slow.job), seen=slow.register)
         for _ in range(PASSES_MAX):
-            update = await self._prepare(name, mirror, seen, slow.permits.cursor)
+            update = await self._prepare(job)
             if (update.register.head, update.remote.url) != (head, slow.remote.url):
                 raise Superseded
             written = await self._writer(update, failures).send_head(update.plan.writes)
@@ -241,24 +262,24 @@ class MirrorDelivery:
                 slow.newest = update.register
                 return
 
-    async def _prepare(self, name: str, mirror: Hook, seen: Register, taken: int) -> Update:
-        repository = seen.repository
-        remote = self._remote(name, mirror, seen)
+    async def _prepare(self, job: Job) -> Update:
+        seen = job.seen
+        remote = self._remote(job, seen)
         object_format = None if seen.takes_any_format else seen.object_format
         theirs = await self._edges.mirrors.targets.refs(remote, object_format)
-        register = await self._read(name, mirror, seen, remote)
+        register = await self._read(job, remote)
         version = register.position.version
 
-        progress = self._progress.get(_progress_key(name, mirror, register, taken), NO_PROGRESS)
-        history = self._history(mirror, register)
-        start = taken or await history.past.version_at(mirror.since, version)
+        progress = self._progress.get(job.progress_key, NO_PROGRESS)
+        history = self._history(job.mirror, register)
+        start = job.taken or await history.past.version_at(job.mirror.since, version)
         span = await history.span(
             max(start, register.deleted_at_version), version, theirs, progress
         )
-        permits = Permits(repository, taken, mirror.overwrite)
+        permits = Permits(job.repository, job.taken, job.mirror.overwrite)
         _check_complete(remote, register, span, permits)
 
-        is_new = taken <= register.deleted_at_version and not progress.version
+        is_new = job.taken <= register.deleted_at_version and not progress.version
         is_first = is_new or span.relabeled or not any(map(history.is_sent, theirs))
 
         def is_unsent(ref: str) -> bool:
@@ -270,8 +291,7 @@ class MirrorDelivery:
         plan = await offloaded(register.refs, planning)
         await self._find_fast_forwards(register, plan)
         return Update(
-            name=name,
-            mirror=mirror,
+            job=job,
             remote=remote,
             theirs=theirs,
             register=register,
@@ -292,15 +312,15 @@ class MirrorDelivery:
             with_files=update.plan.known,
             failures=failures,
             read=self._read_file,
-            check=partial(self._check, update.name, update.mirror, update.register.repository),
+            check=partial(self._check, update.job),
             overtake=partial(self._overtake, update, failures),
             now=self._clock.now,
         )
 
-    def _failures_of(self, mirror: Hook, register: Register, remote: Remote) -> Failures:
+    def _failures_of(self, job: Job, remote: Remote) -> Failures:
         """Failures count only for one record and one target, so an admin's change ends them."""
-        key = (remote.mirror, register.repository)
-        scope = (mirror, remote.url, register.deleted_at_version)
+        key = (job.name, job.repository)
+        scope = (job.mirror, remote.url, job.seen.deleted_at_version)
         earlier, failures = self._failures.get(key, (None, None))
         if failures is None or earlier != scope:
             failures = Failures()
@@ -338,16 +358,16 @@ class MirrorDelivery:
             partial(self._edges.mirrors.outgoing.has_lfs_url, register),
         )
 
-    async def _read(self, name: str, mirror: Hook, seen: Register, remote: Remote) -> Register:
+    async def _read(self, job: Job, remote: Remote) -> Register:
         """Reads the repository from a majority, and then the rights. A push that follows the
         removal of the mirror, or a transfer, is therefore never sent."""
-        replica = await self._replicas.get(seen.repository)
+        replica = await self._replicas.get(job.repository)
         register = await self._reader.linearizable(replica)
         if not await self._access.try_refresh():
             raise ReadUnavailable("a majority has not confirmed the access rights")
-        self._check(name, mirror, seen.repository)
-        is_same = register.exists and register.deleted_at_version == seen.deleted_at_version
-        if not is_same or self._remote(name, mirror, register) != remote:
+        self._check(job)
+        is_same = register.exists and register.deleted_at_version == job.seen.deleted_at_version
+        if not is_same or self._remote(job, register) != remote:
             raise Superseded
         listing = self._access.state.lists.get(register.repository)
         if (
@@ -384,35 +404,38 @@ class MirrorDelivery:
         is_live = access.lists.is_live(repository)
         return is_live and name in hook_rights.covering(access, repository, 0)
 
-    def _check_running(self, name: str, mirror: Hook, repository: RepoId) -> Hook:
+    def _check_running(self, job: Job) -> Job:
         """Raises if a running transfer must be broken off. It outlasts an edit of the mirror, and a
-        time in which the rights are unknown. Returns the mirror's present record."""
-        present = self._access.state.hook(name)
-        if present is None or (present.since, present.url) != (mirror.since, mirror.url):
+        time in which the rights are unknown. Returns the job with the mirror's present record."""
+        present = self._access.state.hook(job.name)
+        if present is None or (present.since, present.url) != (job.mirror.since, job.mirror.url):
             raise Superseded
+        edited = replace(job, mirror=present)
         with suppress(ReadUnavailable):
-            self._check(name, present, repository)
-        return present
+            self._check(edited)
+        return edited
 
-    def _check(self, name: str, mirror: Hook, repository: RepoId) -> None:
+    def _check(self, job: Job) -> None:
         """Raises unless this node's records still let the mirror send the repository."""
         access = self._access
-        is_changed = access.state.hook(name) != mirror or not self._covers(name, repository)
-        if is_changed or self.suspects_rollback or self.hold(name, mirror):
+        is_edited = access.state.hook(job.name) != job.mirror
+        is_changed = is_edited or not self._covers(job.name, job.repository)
+        if is_changed or self.suspects_rollback or self.hold(job.name, job.mirror):
             raise Superseded
-        ruling = hook_rights.ruling(access.state, mirror, repository, 0, access.now)
+        ruling = hook_rights.ruling(access.state, job.mirror, job.repository, 0, access.now)
         if ruling is Ruling.UNKNOWN or not access.known:
             raise ReadUnavailable("the current access rights are not known on this node")
         if ruling is not Ruling.ALLOWED:
             raise MirrorFailed(
                 Cause.OWNER_DISABLED,
                 "the repository's owner is disabled or removed: enable the account, or run: "
-                f"gitquorum push-mirror remove {name.removeprefix(PREFIX)}",
+                f"gitquorum push-mirror remove {job.name.removeprefix(PREFIX)}",
             )
 
-    def _remote(self, name: str, mirror: Hook, register: Register) -> Remote:
+    def _remote(self, job: Job, register: Register) -> Remote:
+        mirror = job.mirror
         url = url_for(mirror, self._access.state.lists.shown(register))
-        return Remote(name.removeprefix(PREFIX), url, self._token(mirror) or "", mirror.user)
+        return Remote(job.name.removeprefix(PREFIX), url, self._token(mirror) or "", mirror.user)
 
     def _token(self, mirror: Hook) -> str | None:
         url, _, token = (decrypt_secret(mirror.secret, self._edges.keys()) or "").partition(" ")
@@ -421,12 +444,6 @@ class MirrorDelivery:
     def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes, None]:
         assert self._download is not None, "the runtime sets it before it starts"
         return as_bytes(self._download(file, 0))
-
-
-def _progress_key(
-    name: str, mirror: Hook, register: Register, taken: int
-) -> tuple[str, RepoId, int, int]:
-    return id_of(name, mirror), register.repository, taken, register.deleted_at_version
 
 
 def _paused(mirror: str, what: str, restore: str = "") -> MirrorFailed:
