@@ -1,23 +1,60 @@
 """The forms for push mirrors on a repository's settings page."""
 
 from collections.abc import Sequence
-from dataclasses import replace
+from dataclasses import dataclass
 
 from api.web import forms
-from api.web.forms import Fields, NotDone
+from api.web.forms import Fields, NotDone, SubmittedForm
 from api.web.page_request import PageRequest
 from node.access.hooks import hook_name
 from node.access.protect import full_pattern
 from node.access.ref_patterns import unmatched
 from node.common.tasks import offloaded
+from node.ports.mirrors import Cause
 from node.service.admin.mirror_states import MirrorState
 
+_TOKEN_CAUSES = (Cause.TOKEN_REFUSED, Cause.TOKEN_UNREADABLE, Cause.TARGET_ABSENT)
+"""A host hides a private repository from a token that lacks access, so an absent target counts."""
 
-async def with_unmatched(req: PageRequest, states: Sequence[MirrorState]) -> list[MirrorState]:
+
+@dataclass(frozen=True, slots=True)
+class MirrorRow:
+    mirror: MirrorState
+    shared_by: Sequence[str]
+    """Its repositories and patterns. It is empty if the mirror has only this repository."""
+    unmatched: Sequence[str]
+    """The patterns that match none of this repository's refs."""
+    can_resume: bool
+    may_need_token: bool
+
+
+async def rows(req: PageRequest, states: Sequence[MirrorState]) -> list[MirrorRow]:
     refs = req.register.refs
-    return await offloaded(
-        refs, lambda: [replace(each, unmatched=unmatched(each.hook.refs, refs)) for each in states]
-    )
+    own = forms.record_of(req)
+
+    def row(mirror: MirrorState) -> MirrorRow:
+        codes = {each.code for each in mirror.problems}
+        covered = (*mirror.hook.repos, *mirror.hook.trashed)
+        return MirrorRow(
+            mirror=mirror,
+            shared_by=() if covered == (own,) else covered,
+            unmatched=unmatched(mirror.hook.refs, refs),
+            can_resume=Cause.PAUSED.value in codes,
+            may_need_token=any(each.value in codes for each in _TOKEN_CAUSES),
+        )
+
+    return await offloaded(refs, lambda: [row(each) for each in states])
+
+
+def typed_again(typed: SubmittedForm) -> dict[str, str]:
+    """Returns what the form for a new mirror shows again after a refusal.
+    That is no token, and no URL that may contain one."""
+    if typed.fields.get("do") != "mirror":
+        return {}
+    shown = {name: typed.fields.get(name, "") for name in ("name", "url", "refs")}
+    if "@" in shown["url"]:
+        shown["url"] = ""
+    return shown
 
 
 async def _add(req: PageRequest, fields: Fields) -> None:

@@ -41,8 +41,6 @@ class MirrorState:
     problems: Sequence[MirrorProblem] = ()
     is_known: bool = True
     """Whether enough nodes have reported to be sure that nothing else waits."""
-    unmatched: Sequence[str] = ()
-    """On a repository's page, the patterns that match none of its refs."""
 
     @property
     def state(self) -> State:
