@@ -14,11 +14,13 @@ from starlette.types import Receive, Scope, Send
 
 from api.problems import problem
 from api.rest.bodies import read_body
-from api.streams import ByteStream
+from api.streams import PASSED_ON, ByteStream
 from node.config import Config
 from node.ports.transport import VOUCHER, VOUCHER_BYTES_MAX, DirectEndpoint
 
 PATH = "/replicate/"
+_DOWNLOAD_FILE = "download-file"
+"""A node that lacks a large file streams it from a peer to its client."""
 
 POSTED_BYTES_MAX = 16 * 1024**2
 """The size limit of a posted envelope, equal to RabbitMQ 4's message limit.
@@ -59,6 +61,8 @@ class Replicate:
         envelope = await self._envelope(request, bytes_max)
         answered = await self._direct.serve(kind, envelope)
         if not isinstance(answered.body, bytes):
+            if kind == _DOWNLOAD_FILE:
+                setattr(request.state, PASSED_ON, True)
             return ByteStream(answered.body, answered.status, answered.content_type)
         if answered.content_type != "application/problem+json":
             return Response(answered.body, answered.status, media_type=answered.content_type)

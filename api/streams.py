@@ -7,6 +7,10 @@ from starlette.types import Message, Receive, Scope, Send
 
 from node.ports.stored import Stored
 
+PASSED_ON = "passed_on"
+"""Set in a request's ``state`` once it is known to come from a peer that may pass the response on
+to a client. That peer reads at its client's speed, but with long pauses."""
+
 ZERO_COPY = "http.response.zerocopysend"
 """ASGI's extension for sending part of a file. This server adds ``Stored.on_read`` to it."""
 

@@ -28,6 +28,7 @@ from yarl import URL
 
 from api.problems import problem
 from api.request_log import log_entry_of
+from api.streams import PASSED_ON
 from node.net.connection_watch import ConnectionWatch
 from node.net.dialer import Dialer, watched_by
 from node.ports.errors import ReadUnavailable
@@ -195,6 +196,7 @@ class Upstream:
         signed = self.routing.verify(signature.decode("latin-1"), b"%b %b" % (target, context))
         if signed is None:
             raise problem("not-a-voter", "Only nodes of this cluster may forward requests.")
+        scope.setdefault("state", {})[PASSED_ON] = True
         via, txn = signed
         return RoutedRequest(self.routing, via), txn, context
 

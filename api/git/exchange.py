@@ -2,7 +2,7 @@
 
 Starlette's StreamingResponse is not used: it calls ``receive()`` and would consume a request body
 that is still being read, and a push is answered while its pack is arriving. A send waits only until
-earlier output is written, with a timeout, so a client that stops reading does not tie up a process.
+earlier output is written. The connection drops a client that reads too slowly (``node.net.pace``).
 If a response starts before the request has been read completely, the rest of the request is
 drained, within limits, before the response ends and the connection closes. Otherwise a client that
 is still sending would see a reset instead of the response.
@@ -16,7 +16,7 @@ import asyncio
 from collections.abc import Coroutine, Mapping, Sequence
 from http import HTTPStatus
 
-from starlette.types import Message, Receive, Scope, Send
+from starlette.types import Receive, Scope, Send
 
 from api.freshness import consistency_headers, position_headers
 from api.git.body import RequestBody
@@ -28,7 +28,7 @@ from api.streams import body_message
 from node.common.tasks import cancel_all
 from node.common.text.printable import printable_lines
 from node.config import Config
-from node.ports.stored import COPIED_BYTES, Stored
+from node.ports.stored import Stored
 from node.protocol.model.ids import Position, TxnId
 from node.protocol.model.names import RESTORE_HEADER
 from node.service.read.reads import ReadConsistency
@@ -49,7 +49,8 @@ Git stops sending when it receives an error."""
 
 
 class ClientStalled(Exception):
-    """The client is not reading the response, so the connection is abandoned."""
+    """An SSH client is not reading the response, so its command is abandoned.
+    An HTTP connection is reset instead, which the handler sees as a disconnect."""
 
 
 class GitExchange:
@@ -129,15 +130,12 @@ class GitExchange:
     async def write(self, data: bytes | Stored) -> None:
         """Sends part of the body, and returns when the connection can accept more."""
         self.log_entry.sent_bytes += len(data)
-        # For a file or a large piece, the connection itself detects a stalled client.
-        is_small = isinstance(data, bytes) and len(data) <= COPIED_BYTES
-        send = self._bounded if is_small else self._send
-        await send(body_message(data))
+        await self._send(body_message(data))
 
     async def end(self) -> None:
         """Drains the request, and ends the response."""
         await self.body.skip(*self.linger)
-        await self._bounded({"type": "http.response.body", "body": b"", "more_body": False})
+        await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
     async def until_gone(self, answering: Coroutine[None, None, None]) -> None:
         """Runs ``answering``, and cancels it when the client hangs up.
@@ -185,15 +183,6 @@ class GitExchange:
             body = problem.body(path=self._scope["path"], request_id=request_id)
             content_type = PROBLEM_JSON.encode()
         await self.answer(HTTPStatus(kind.status), content_type, body, headers)
-
-    async def _bounded(self, message: Message) -> None:
-        try:
-            async with asyncio.timeout(self.config.body_timeout_s):
-                await self._send(message)
-        except TimeoutError:
-            raise ClientStalled(
-                f"the client read nothing for {self.config.body_timeout_s:g} s"
-            ) from None
 
 
 def _encoded(headers: Mapping[str, str]) -> list[Header]:

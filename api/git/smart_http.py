@@ -21,7 +21,7 @@ from api.authorization import GIT, admitted, client_of, note, secret_of
 from api.git import advertise, bundles, moved, reads
 from api.git.body import ClientGone
 from api.git.budget import Budget
-from api.git.exchange import ClientStalled, GitExchange
+from api.git.exchange import GitExchange
 from api.git.pkt import FLUSH_PKT, pkt
 from api.git.problems import FAILURES, git_problem, problem_of
 from api.git.receive_pack import answer_repeat, receive_pack
@@ -62,23 +62,19 @@ class SmartHttp:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
         try:
-            try:
-                await self._dispatch(exchange, scope)
-            except FAILURES as error:
-                if isinstance(error, ClientGone):
-                    exchange.log_entry.record("left", str(error))
-                    return
-                if exchange.started:
-                    # Leave the response truncated, so that the client detects the failure.
-                    exchange.log_entry.alias = "answer cut short"
-                    exchange.log_entry.refuse(problem_of(error))
-                    return
-                if isinstance(error, ReadRefused) and error.position is not None:
-                    exchange.position = error.position
-                await refuse(exchange, scope["path"], problem_of(error))
-        except ClientStalled as stalled:
-            exchange.log_entry.alias = "client gave up on"
-            exchange.log_entry.record("left", str(stalled))
+            await self._dispatch(exchange, scope)
+        except FAILURES as error:
+            if isinstance(error, ClientGone):
+                exchange.log_entry.record("left", str(error))
+                return
+            if exchange.started:
+                # Leave the response truncated, so that the client detects the failure.
+                exchange.log_entry.alias = "answer cut short"
+                exchange.log_entry.refuse(problem_of(error))
+                return
+            if isinstance(error, ReadRefused) and error.position is not None:
+                exchange.position = error.position
+            await refuse(exchange, scope["path"], problem_of(error))
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)

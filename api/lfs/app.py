@@ -10,7 +10,7 @@ from starlette.types import Receive, Scope, Send
 
 from api.authorization import secret_of
 from api.git.body import ClientGone
-from api.git.exchange import NO_CACHE, ClientStalled, GitExchange
+from api.git.exchange import NO_CACHE, GitExchange
 from api.hosts import check_host
 from api.lfs import locks, transfer
 from api.lfs.batch import batch
@@ -51,19 +51,16 @@ class Lfs:
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         exchange = GitExchange(scope, receive, send, self._config)
         try:
-            try:
-                await self._dispatch(exchange, scope)
-            except ClientGone as gone:
-                exchange.log_entry.record("left", str(gone))
-            except FAILURES as error:
-                what = problem_of(error)
-                exchange.log_entry.refuse(what)
-                # A started response is left truncated, so that the client detects the failure.
-                if not exchange.started:
-                    is_batch = scope["path"].endswith("/objects/batch")
-                    await _refuse(exchange, for_batch(error) if is_batch else what)
-        except ClientStalled as stalled:
-            exchange.log_entry.record("left", str(stalled))
+            await self._dispatch(exchange, scope)
+        except ClientGone as gone:
+            exchange.log_entry.record("left", str(gone))
+        except FAILURES as error:
+            what = problem_of(error)
+            exchange.log_entry.refuse(what)
+            # A started response is left truncated, so that the client detects the failure.
+            if not exchange.started:
+                is_batch = scope["path"].endswith("/objects/batch")
+                await _refuse(exchange, for_batch(error) if is_batch else what)
 
     async def _dispatch(self, exchange: GitExchange, scope: Scope) -> None:
         check_host(scope, self._config)

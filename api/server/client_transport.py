@@ -4,9 +4,9 @@ writing.
 asyncio's transport has three behaviors that a public server cannot afford. If unread input is in
 the kernel, ``close`` makes TCP send a reset, which destroys the response in flight (RFC 9112, 9.6
 asks servers to linger). If there is unsent output, ``close`` waits for the client forever. A paused
-write also waits forever. This wrapper keeps a deadline for each case. One periodic scan of all
-connections (``connection.Connections``) calls ``overdue``, so that requests need no timers of their
-own.
+write also waits forever. This wrapper limits the lingering, and requires a minimum speed while any
+output is unsent. One periodic scan of all connections (``connection.Connections``) checks both, so
+that requests need no timers of their own.
 
 The wrapper also corks output. uvicorn writes a response's head and body separately, which costs two
 system calls, two packets (Nagle's algorithm is off), and two wakeups of a waiting client. That was
@@ -17,6 +17,8 @@ import asyncio
 from typing import Any
 
 from api.server.limits import Limits
+from node.net import tcp
+from node.net.pace import FORWARDED_S, Pace
 
 
 class ClientTransport(asyncio.Transport):
@@ -31,8 +33,8 @@ class ClientTransport(asyncio.Transport):
         self._limits = limits
         self._dropped_bytes = 0
         self._close_by: float | None = None
-        self._stalled_since: float | None = None
-        self._stalled_bytes = 0
+        self._client_pace = Pace(limits.write_stall_s, limits.write_bytes_min)
+        self._peer_pace = Pace(FORWARDED_S, limits.write_bytes_min)
         self._corked: bytes | None = None
         self.expects_input = False
         """Whether the client may still be sending, in which case ``close`` lingers."""
@@ -55,12 +57,10 @@ class ClientTransport(asyncio.Transport):
         if self._close_by is not None:
             return
         self.uncork()
-        now = self._loop.time()
+        self._close_by = self._loop.time() + self._limits.linger_s
         if not self.expects_input:
-            self._close_by = now + self._limits.write_stall_s
             self._inner.close()
             return
-        self._close_by = now + self._limits.linger_s
         if self._inner.is_closing():
             return
         try:
@@ -101,26 +101,36 @@ class ClientTransport(asyncio.Transport):
         if self._close_by is not None:
             self._inner.close()
 
-    def stalled(self) -> None:
-        """Records that output is backing up (``pause_writing``)."""
-        self._stalled_since = self._loop.time()
-        self._stalled_bytes = self._inner.get_write_buffer_size()
+    def restart_pace(self) -> None:
+        """Records that the output does not wait for the client."""
+        self._client_pace.restart()
+        self._peer_pace.restart()
 
-    def flowing(self) -> None:
-        """Records that the client is reading again (``resume_writing``)."""
-        self._stalled_since = None
+    def too_slow(self, now: float, *, passes_on: bool) -> str | None:
+        """Returns the reason to ``reset`` a connection whose output waits, if there is one.
+        A peer that ``passes_on`` the response judges its own client, and only has to be there."""
+        unsent_bytes = self._inner.get_write_buffer_size()
+        if not unsent_bytes:
+            self.restart_pace()
+            return None
+        state = tcp.state_of(self._inner.get_extra_info("socket"))
+        if passes_on and state and state.overdue and state.quiet_s >= self._limits.write_stall_s:
+            return "the forwarding node stopped answering"
+        pace = self._peer_pace if passes_on else self._client_pace
+        return pace.reason if pace.is_missed(now, state, unsent_bytes) else None
 
-    def overdue(self, now: float) -> bool:
-        """Whether a close or write deadline has passed, so that the caller should ``abort``."""
-        if self._close_by is not None:
-            return now >= self._close_by
-        if self._stalled_since is None:
+    def reset(self) -> None:
+        tcp.discard_unsent(self._inner.get_extra_info("socket"))
+        self.abort()
+
+    def has_lingered(self, now: float) -> bool:
+        """Whether a closing connection has sent its output and had its time, so that the caller
+        should ``abort``."""
+        if self._close_by is None:
             return False
-        waiting = self._inner.get_write_buffer_size()
-        if self._stalled_bytes - waiting >= self._limits.write_bytes_min:
-            self._stalled_bytes = waiting
-            self._stalled_since = now
-        return now - self._stalled_since >= self._limits.write_stall_s
+        if self._inner.get_write_buffer_size():
+            self._close_by = now + self._limits.linger_s
+        return now >= self._close_by
 
     # ------------------------------------------------------------ passed through
 

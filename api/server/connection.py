@@ -38,7 +38,7 @@ from api.request_log import RequestLog, log_entry_of
 from api.server.client_transport import ClientTransport
 from api.server.limits import Limits
 from api.server.trusted_proxies import TrustedProxies
-from api.streams import piece_in
+from api.streams import PASSED_ON, piece_in
 from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
@@ -261,13 +261,9 @@ class Connection(HttpToolsProtocol):
         if not self.cycle.response_started and not self.transport.is_closing():
             self.transport.close()
 
-    def pause_writing(self) -> None:
-        super().pause_writing()
-        self.transport.stalled()
-
     def resume_writing(self) -> None:
         super().resume_writing()
-        self.transport.flowing()
+        self.transport.restart_pace()
 
     # ------------------------------------------------------------ reading a request
 
@@ -555,7 +551,8 @@ class Connection(HttpToolsProtocol):
     def check(self, now: float, crowded: bool) -> None:
         """Closes the connection if the client is too slow.
         ``Connections.expire`` calls this periodically."""
-        if self.transport.overdue(now):
+        self._check_output(now)
+        if self.transport.has_lingered(now):
             self.transport.abort()
         elif self.transport.is_closing() or self._phase in _AFTER_BODY:
             return
@@ -563,6 +560,18 @@ class Connection(HttpToolsProtocol):
             self._check_body(now)
         else:
             self._check_wait(now - self._since, crowded)
+
+    def _check_output(self, now: float) -> None:
+        cycle = self.cycle
+        passes_on = cycle is not None and PASSED_ON in cycle.scope["state"]
+        reason = self.transport.too_slow(now, passes_on=passes_on)
+        if reason is None:
+            return
+        if cycle is not None:
+            log_entry = log_entry_of(dict(cycle.scope))
+            log_entry.record("left", reason)
+            log_entry.alias = "client gave up on"
+        self.transport.reset()
 
     def _check_wait(self, waited_s: float, crowded: bool) -> None:
         idle = self._phase is ConnectionPhase.IDLE and self.cycle is not None

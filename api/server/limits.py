@@ -8,6 +8,7 @@ both sets of limits.
 from dataclasses import dataclass, replace
 
 from node.config import Config
+from node.net import pace
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,7 +39,7 @@ class Limits:
     write_stall_s: float = 30.0
     """In each period of this length, a client must read at least ``write_bytes_min`` of the pending
     output."""
-    write_bytes_min: int = 16 * 1024
+    write_bytes_min: int = pace.BYTES_MIN
     linger_s: float = 2.0
     """How long a refused client's input is read and discarded, so that a TCP reset does not destroy
     the response."""

@@ -19,8 +19,11 @@ from api.request_log import RequestLogEntry, log_entry_of
 from api.streams import piece_in
 from node.common.text.printable import printable_lines
 from node.config import Config
+from node.net import tcp
 from node.net.bulk.piece_size import unsent_bytes
 from node.net.bulk.pipes import BulkPipe
+from node.net.pace import FORWARDED_S, Pace
+from node.peers.peers import repeating
 from node.ports.stored import COPIED_BYTES, Stored
 from node.protocol.model.ids import TxnId
 from node.protocol.model.object_format import ObjectFormat
@@ -28,6 +31,8 @@ from node.ssh import ipc
 
 READ_BYTES = 64 * 1024
 DELIVERY_S = 3600.0
+PACE_CHECKS = 30
+"""How often a client's progress is checked within ``body_timeout_s``."""
 
 _OPEN_ENDED = {b"transfer-encoding": b"chunked"}
 
@@ -37,8 +42,15 @@ class Channel:
     Only EOF on ``exits`` means that the client disconnected."""
 
     def __init__(
-        self, data: socket.socket, exits: socket.socket, address: str, config: Config
+        self,
+        data: socket.socket,
+        exits: socket.socket,
+        address: str,
+        config: Config,
+        client: socket.socket | None = None,
     ) -> None:
+        """``client`` is the TCP connection, which shows the client's progress. A forwarded command
+        has none, and the forwarding node judges its client."""
         data.setblocking(False)
         exits.setblocking(False)
         self.address = address
@@ -50,6 +62,7 @@ class Channel:
         """The transaction ID of a forwarded push, as chosen by the forwarding node."""
         self._data = data
         self._exits = exits
+        self._client = client
         self._config = config
         self._loop = asyncio.get_running_loop()
         self._unread = b""
@@ -203,14 +216,32 @@ class Channel:
         Raises ``ClientStalled`` if the client stops reading or has disconnected."""
         for piece in pieces:
             try:
-                await self._write(piece)
-            except TimeoutError:
-                raise ClientStalled(
-                    f"the client read nothing for {self._config.body_timeout_s:g} s"
-                ) from None
+                await self._write_at_pace(piece)
             except ConnectionError:
                 raise ClientStalled("the client hung up") from None
             await asyncio.sleep(0)
+
+    async def _write_at_pace(self, piece: bytes | Stored) -> None:
+        period_s = self._config.body_timeout_s if self._client else FORWARDED_S
+        pace = Pace(period_s)
+
+        def check() -> None:
+            state = tcp.state_of(self._client) if self._client else None
+            is_missed = pace.is_missed(self._loop.time(), state, self._unsent_bytes())
+            if is_missed and not deadline.expired():
+                deadline.reschedule(0)
+
+        stop_checking = repeating(period_s / PACE_CHECKS, check)
+        try:
+            async with asyncio.timeout(None) as deadline:
+                await self._write(piece)
+        except TimeoutError:
+            raise ClientStalled(pace.reason) from None
+        finally:
+            stop_checking()
+
+    def _unsent_bytes(self) -> int:
+        return self._long_output.unsent_bytes if self._long_output else 0
 
     async def _write(self, piece: bytes | Stored) -> None:
         _require_open(piece)
@@ -219,13 +250,12 @@ class Channel:
             return
         if isinstance(piece, Stored):
             piece = os.pread(piece.file.fileno(), piece.size, piece.at)
-        async with asyncio.timeout(self._config.body_timeout_s):
-            await self._loop.sock_sendall(self._data, self._without_skipped(piece))
+        await self._loop.sock_sendall(self._data, self._without_skipped(piece))
 
     async def _write_in_thread(self, piece: bytes | Stored) -> None:
         self._long_output = self._long_output or BulkPipe(self._data.fileno())
         try:
-            await self._long_output.write(piece, self._config.body_timeout_s)
+            await self._long_output.write(piece)
         except BaseException as error:
             self._end_long_output()
             if isinstance(error, OSError):
@@ -273,7 +303,7 @@ class Channel:
         Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
-        unsent_bytes.set(lambda: self._long_output.unsent_bytes if self._long_output else 0)
+        unsent_bytes.set(self._unsent_bytes)
         receive = self._pack(pack) if pack else self._gone
         send = partial(self._send, log_entry_of(scope))
         return GitExchange(scope, receive, send, self._config)

@@ -42,8 +42,12 @@ class SshConnection:
     """One client's connection.
     A separate process handles it, and exits when the socket ``line`` is closed."""
 
-    def __init__(self, line: socket.socket, address: str, ssh_context: SshContext) -> None:
+    def __init__(
+        self, line: socket.socket, client: socket.socket, address: str, ssh_context: SshContext
+    ) -> None:
+        """Takes over ``client``, the TCP connection, but only to see its progress."""
         self._line = line
+        self._client = socket.socket(fileno=client.detach())
         self._address = address
         self._ssh_context = ssh_context
         self._access = ssh_context.service.access
@@ -66,6 +70,7 @@ class SshConnection:
         After sign-in, it calls ``admit``, which returns whether the connection may stay."""
         try:
             await self._serve_client(admit)
+            self._client.close()
             self._line.shutdown(socket.SHUT_RDWR)
             # A fully received push continues even after its client has disconnected.
             await self._running.finished()
@@ -93,6 +98,7 @@ class SshConnection:
         self._line.shutdown(socket.SHUT_RDWR)
 
     def close(self) -> None:
+        self._client.close()
         self._line.close()
 
     async def _sign_in(self) -> Credential:
@@ -166,9 +172,9 @@ class SshConnection:
                     if not isinstance(message, Command) or len(sockets) != 2:
                         raise _Ended
                     idle.reschedule(None)
-                    channel = Channel(
-                        sockets[0], sockets[1], self._address, self._ssh_context.config
-                    )
+                    data, exits = sockets
+                    config = self._ssh_context.config
+                    channel = Channel(data, exits, self._address, config, self._client)
                     # A push keeps running after its channel closes.
                     if len(self._running) >= 2 * ipc.COMMANDS_MAX:
                         channel.exit(

@@ -200,9 +200,8 @@ class SshListener:
     def _start(self, client: socket.socket, address: str, host_keys: HostKeys) -> None:
         network = network_of(address)
         if self._signing_in.make_room(network):
-            connection = SshConnection(
-                self._fork_server.fork(client, host_keys.private), address, self._ssh_context
-            )
+            line = self._fork_server.fork(client, host_keys.private)
+            connection = SshConnection(line, client, address, self._ssh_context)
             self._signing_in.add(connection, network)
             self._open.add(connection)
             self._connections.spawn(connection.run(self._admit)).add_done_callback(

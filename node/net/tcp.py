@@ -23,6 +23,8 @@ class TcpState:
     """The time since the last packet arrived."""
     moved_bytes: int
     """The bytes that have been delivered, in both directions together."""
+    delivered_bytes: int
+    """The bytes that the other side has acknowledged."""
 
 
 def state_of(connection: socket.socket) -> TcpState | None:
@@ -39,6 +41,7 @@ def state_of(connection: socket.socket) -> TcpState | None:
         overdue=retransmits > 0 or probes > 1,
         quiet_s=min(data_ms, ack_ms) / 1000,
         moved_bytes=sent + received,
+        delivered_bytes=sent,
     )
 
 

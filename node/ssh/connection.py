@@ -18,6 +18,7 @@ from asyncssh.kex import get_kex_algs
 
 from node.access.ssh_keys import fingerprint_of
 from node.common.platform.system import TCP_NOTSENT_LOWAT
+from node.net import tcp
 from node.ssh import ipc
 from node.ssh.ipc import Broke, Goodbye, Known, Offered, Proved
 from node.ssh.relay import relay
@@ -55,6 +56,8 @@ SIGNATURES = (
 """Algorithms that use SHA-1 are omitted."""
 
 KEEPALIVE_S = 30
+PROGRESS_BYTES = 4096
+"""A client that has received this much more needs no keepalive."""
 WINDOW_BYTES = 1024**2
 """How many unacknowledged bytes a client may send per command.
 The process buffers up to four times this amount."""
@@ -104,12 +107,26 @@ async def serve(options: Options, client: socket.socket, line: socket.socket) ->
     )
     client.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, UNSENT_BYTES_MAX)
     options.protocol_factory = lambda: server
-    transport, _ = await loop.connect_accepted_socket(
+    transport, connection = await loop.connect_accepted_socket(
         partial(_Connection, loop, options, server.has_room), client
     )
     loop.add_reader(line, server.receive)
+    postponing = asyncio.create_task(_postpone_keepalives(connection, client))
     await server.ended.wait()
+    postponing.cancel()
     transport.close()
+
+
+async def _postpone_keepalives(
+    connection: asyncssh.SSHServerConnection, client: socket.socket
+) -> None:
+    """A keepalive queues behind the output, so a slow client could not answer it in time."""
+    delivered_bytes = 0
+    while state := tcp.state_of(client):
+        if state.delivered_bytes >= delivered_bytes + PROGRESS_BYTES:
+            delivered_bytes = state.delivered_bytes
+            connection.set_keepalive(KEEPALIVE_S)
+        await asyncio.sleep(KEEPALIVE_S / 3)
 
 
 class _Connection(asyncssh.SSHServerConnection):

@@ -2,14 +2,10 @@
 
 import asyncio
 import fcntl
-from contextlib import suppress
 
 from node.net.bulk.pump import Output, Pump
 
 PIPE_BYTES = 512 * 1024
-PROGRESS_BYTES = 256 * 1024
-STALL_CHECKS = 30
-"""How often progress is checked within the time that a write may stall."""
 GATHER_S = 0.05
 """How long a process's output waits for more. The end of the output does not wait."""
 REST_S = 0.001
@@ -32,23 +28,10 @@ class BulkPipe:
         self._pump.read()
         return await self._next_event()
 
-    async def write(self, data: Output, stall_s: float | None = None) -> None:
-        """Returns when all of ``data`` is in the pipe. Raises ``TimeoutError`` if the process takes
-        less than ``PROGRESS_BYTES`` within ``stall_s``."""
+    async def write(self, data: Output) -> None:
+        """Returns when all of ``data`` is in the pipe."""
         self._pump.write([data])
-        clock = asyncio.get_running_loop().time
-        left = len(data)
-        moved_at = clock()
-        while True:
-            with suppress(TimeoutError):
-                async with asyncio.timeout(stall_s and stall_s / STALL_CHECKS):
-                    await self._next_event()
-                return
-            if left - self.unsent_bytes >= PROGRESS_BYTES:
-                left = self.unsent_bytes
-                moved_at = clock()
-            elif stall_s and clock() - moved_at >= stall_s:
-                raise TimeoutError
+        await self._next_event()
 
     @property
     def unsent_bytes(self) -> int:

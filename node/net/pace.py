@@ -1,0 +1,38 @@
+"""The minimum speed of a download, which is the same for HTTP and SSH.
+
+Progress is what the client's TCP has acknowledged. The buffers above the kernel empty in steps of
+up to 256 KiB, between which a slow client would look stalled. Only the node that holds the client's
+connection can see that progress, so only that node judges the client.
+"""
+
+from node.net.tcp import TcpState
+
+BYTES_MIN = 16 * 1024
+FORWARDED_S = 3600.0
+"""How long a peer that passes a download on to its client may take nothing."""
+
+
+class Pace:
+    """Judges a client while output waits for it."""
+
+    def __init__(self, period_s: float, bytes_min: int = BYTES_MIN) -> None:
+        self._period_s = period_s
+        self._bytes_min = bytes_min
+        self._began_at: float | None = None
+        self._position = 0
+
+    @property
+    def reason(self) -> str:
+        return f"the client read less than {self._bytes_min // 1024} KiB in {self._period_s:g} s"
+
+    def restart(self) -> None:
+        """Records that no output waits for the client."""
+        self._began_at = None
+
+    def is_missed(self, now: float, connection: TcpState | None, unsent_bytes: int) -> bool:
+        """Call it many times in a period. ``unsent_bytes`` counts if the kernel tells nothing."""
+        position = (connection and connection.delivered_bytes) or unsent_bytes
+        if self._began_at is None or abs(position - self._position) >= self._bytes_min:
+            self._began_at = now
+            self._position = position
+        return now - self._began_at >= self._period_s
