@@ -142,6 +142,7 @@ class Upstream:
                     async with attempt.watched(), await attempt.send(session, tls) as response:
                         if not attempt.refused(response):
                             attempt.accept()
+                            attempt.response = response
                             yield response
                             return
                         failures.append(f"{node} refused it")
@@ -265,6 +266,7 @@ class _Attempt:
         self.dropped = False
         """Whether the connection was lost before the voter accepted the request."""
         self.node = node
+        self.response: aiohttp.ClientResponse | None = None
         self._offer = [(OFFER_HEADER, "write" if request.write else "read")] if offer else []
         self._routing = routing
         self._request = request
@@ -345,6 +347,28 @@ class _Attempt:
             if self._progress[self.node] == before:
                 return
 
+    async def _exhaustion(self) -> None:
+        """Waits for a standstill in which the client has taken all that the voter has sent.
+        A slow client may need minutes for the response of a voter that has stopped."""
+        while True:
+            before = self._received_bytes
+            await self._standstill()
+            if self._received_bytes == before and not self._waits_for_client:
+                return
+
+    @property
+    def _received_bytes(self) -> int:
+        return self.response.content.total_bytes if self.response else 0
+
+    @property
+    def _waits_for_client(self) -> bool:
+        if self.response is None:
+            return False
+        connection = self.response.connection
+        if connection is None:  # the whole response has arrived
+            return True
+        return connection.transport is not None and not connection.transport.is_reading()
+
     @asynccontextmanager
     async def watched(self) -> AsyncIterator[None]:
         """Raises ``TimeoutError`` when the voter's heartbeats stop.
@@ -353,10 +377,10 @@ class _Attempt:
         async def watch() -> None:
             await self._routing.silence(self.node, 0)
             if self.accepted or self.acts_at_once:
-                await self._standstill()
+                await self._exhaustion()
                 # If the other voters are silent too, this node's link may be down for a moment.
                 while await self._routing.outlast(self._request.repository):
-                    await self._standstill()
+                    await self._exhaustion()
             deadline.reschedule(0)
 
         async with asyncio.timeout(None) as deadline:

@@ -29,6 +29,8 @@ class _Input(Enum):
     OPEN = auto()
     REQUESTED = auto()
     """The pump has been asked for a piece."""
+    ENDING = auto()
+    """The other side has stopped sending, and the protocol learns that when it reads again."""
     ENDED = auto()
     """The protocol knows that the other side has stopped sending."""
 
@@ -191,10 +193,17 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     def eof_received(self) -> bool:
         """Returns true, because this layer closes the connection if the protocol wants that."""
         if self._input is not _Input.ENDED:
+            self._input = _Input.ENDING
+            self._end_input()
+        return True
+
+    def _end_input(self) -> None:
+        """TLS may deliver the end together with the last data. A paused protocol may not have
+        parsed that data yet, and would take the message for truncated."""
+        if self._input is _Input.ENDING and not self._reading_paused and not self.is_closing():
             self._input = _Input.ENDED
             if not self._protocol.eof_received():
                 self.close()
-        return True
 
     def pause_writing(self) -> None:
         if not self._writing_paused:
@@ -241,6 +250,9 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     def _accepts_output(self) -> bool:
         return self._output is _Output.OPEN and not self._inner.is_closing()
 
+    def is_reading(self) -> bool:
+        return not self._reading_paused and not self.is_closing()
+
     def get_write_buffer_size(self) -> int:
         unsent = self._pump.unsent_bytes if self._pump else self._inner.get_write_buffer_size()
         return unsent + sum(map(len, self._backlog))
@@ -256,7 +268,9 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     def _read_on(self) -> None:
         if self._reading_paused:
             return
-        if self._pump is None:
+        if self._input is _Input.ENDING:
+            asyncio.get_running_loop().call_soon(self._end_input)  # the protocol may be the caller
+        elif self._pump is None:
             self._inner.resume_reading()
         elif self._input is _Input.OPEN:
             self._input = _Input.REQUESTED
