@@ -1,10 +1,13 @@
 """A streaming response."""
 
+import asyncio
 from collections.abc import AsyncIterator
 
 from fastapi import Response
 from starlette.types import Message, Receive, Scope, Send
 
+from api.request_log import log_entry_of
+from node.common.tasks import cancel_all
 from node.ports.stored import Stored
 
 PASSED_ON = "passed_on"
@@ -32,9 +35,8 @@ def piece_in(message: Message) -> bytes | Stored:
 
 
 class ByteStream(Response):
-    """Streams an iterator and always closes it. Starlette's own class also watches for the client's
-    disconnect, in a second task per response. That is not needed here, because the socket reports a
-    disconnect."""
+    """Streams an iterator until it ends or the client disconnects, and always closes it.
+    Unlike Starlette's class, it sends ``Stored`` pieces, and never cancels the iterator."""
 
     def __init__(
         self, chunks: AsyncIterator[bytes | Stored], status: int, content_type: str
@@ -44,6 +46,8 @@ class ByteStream(Response):
         self._chunks = chunks
 
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
+        # A send to a client that has left succeeds, so only ``receive`` tells.
+        gone = asyncio.create_task(_disconnect(receive))
         try:
             await send(
                 {
@@ -54,8 +58,18 @@ class ByteStream(Response):
             )
             async for chunk in self._chunks:
                 await send(body_message(chunk))
+                if gone.done():
+                    log_entry_of(scope).record("left", "the client hung up")
+                    return
             await send({"type": "http.response.body", "body": b"", "more_body": False})
         finally:
+            gone.cancel()  # also if closing fails
             close = getattr(self._chunks, "aclose", None)
             if close is not None:
                 await close()
+            await cancel_all([gone])
+
+
+async def _disconnect(receive: Receive) -> None:
+    while (await receive())["type"] != "http.disconnect":
+        pass
