@@ -564,6 +564,8 @@ class Connection(HttpToolsProtocol):
             self._check_wait(now - self._since, crowded)
 
     def _check_output(self, now: float) -> None:
+        if self._bulk.waits_for_disk:
+            self.transport.restart_pace()
         cycle = self.cycle
         passes_on = cycle is not None and PASSED_ON in cycle.scope["state"]
         reason = self.transport.too_slow(now, passes_on=passes_on)

@@ -226,6 +226,8 @@ class Channel:
         pace = Pace(period_s)
 
         def check() -> None:
+            if self._long_output and self._long_output.waits_for_disk:
+                pace.restart()
             state = tcp.state_of(self._client) if self._client else None
             is_missed = pace.is_missed(self._loop.time(), state, self._unsent_bytes())
             if is_missed and not deadline.expired():

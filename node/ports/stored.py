@@ -2,6 +2,7 @@
 memory."""
 
 import asyncio
+import errno
 import os
 from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
@@ -30,19 +31,57 @@ class Stored:
         return self.size
 
 
+def read_cached(descriptor: int, size: int, at: int) -> bytearray | None:
+    """Reads up to ``size`` bytes from the page cache, or returns ``None`` if that needs the disk.
+    Raises ``NotImplementedError`` if the system cannot tell."""
+    if not hasattr(os, "RWF_NOWAIT"):  # conda-forge's Python is built without preadv2
+        raise NotImplementedError
+    content = bytearray(size)
+    try:
+        found = os.preadv(descriptor, [content], at, os.RWF_NOWAIT)
+    except OSError as error:
+        if error.errno in (errno.EOPNOTSUPP, errno.ENOSYS):
+            raise NotImplementedError from error
+        return None
+    del content[found:]
+    return content or None
+
+
 async def as_bytes(pieces: AsyncGenerator[bytes | Stored, None]) -> AsyncGenerator[bytes, None]:
     """Copies ``Stored`` pieces into memory, for a reader that needs their content.
     Closes ``pieces``."""
     async with aclosing(pieces):
         async for piece in pieces:
             if isinstance(piece, Stored):
-                end = piece.at + piece.size
-                for at in range(piece.at, end, COPIED_BYTES):
+                at = piece.at
+                end = at + piece.size
+                while at < end:
                     # Nothing else may make a fast reader yield to other tasks.
                     await asyncio.sleep(0)
-                    content = os.pread(piece.file.fileno(), min(COPIED_BYTES, end - at), at)
+                    content = await _copy(piece.file, min(COPIED_BYTES, end - at), at)
+                    if not content:  # the file has shrunk, which its source notices
+                        break
+                    at += len(content)
                     if piece.on_read is not None:
                         piece.on_read(content)
                     yield content
             else:
                 yield piece
+
+
+async def _copy(file: IO[bytes], size: int, at: int) -> bytes:
+    """The bytes may have left the page cache while a slow reader took the previous ones."""
+    try:
+        content = read_cached(file.fileno(), size, at)
+    except NotImplementedError:
+        return os.pread(file.fileno(), size, at)
+    if content is not None:
+        return bytes(content)
+    # The thread has its own descriptor, because the file may be closed meanwhile.
+    duplicate = os.fdopen(os.dup(file.fileno()), "rb", buffering=0)
+    return await asyncio.shield(asyncio.to_thread(_read_and_close, duplicate, size, at))
+
+
+def _read_and_close(file: IO[bytes], size: int, at: int) -> bytes:
+    with file:
+        return os.pread(file.fileno(), size, at)

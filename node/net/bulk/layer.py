@@ -250,6 +250,10 @@ class BulkLayer(asyncio.Protocol, asyncio.Transport):
     def _accepts_output(self) -> bool:
         return self._output is _Output.OPEN and not self._inner.is_closing()
 
+    @property
+    def waits_for_disk(self) -> bool:
+        return self._pump is not None and self._pump.waits_for_disk
+
     def is_reading(self) -> bool:
         return not self._reading_paused and not self.is_closing()
 

@@ -37,6 +37,10 @@ class BulkPipe:
     def unsent_bytes(self) -> int:
         return self._pump.unsent_bytes
 
+    @property
+    def waits_for_disk(self) -> bool:
+        return self._pump.waits_for_disk
+
     def close(self) -> None:
         self._pump.close()
         self.on_stopped(b"", BrokenPipeError())

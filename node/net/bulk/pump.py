@@ -12,6 +12,7 @@ from typing import Protocol
 
 from node.net.bulk.file_range import FileRange
 from node.net.bulk.piece_size import BYTES_MAX
+from node.net.bulk.pump_output import Awaited
 from node.net.bulk.pump_thread import PumpThread
 from node.net.bulk.threads import Lease
 from node.net.bulk.tls import TlsState
@@ -69,6 +70,10 @@ class Pump:
     def unsent_bytes(self) -> int:
         """May be too high by one write while the thread is at work."""
         return self._given_bytes - self._thread.output.sent_bytes
+
+    @property
+    def waits_for_disk(self) -> bool:
+        return self._thread.output.awaited is Awaited.DISK
 
     def write(self, pieces: Sequence[Output]) -> None:
         """Queues output. The pump fails if a file is closed before its range has been sent."""

@@ -2,7 +2,7 @@
 
 import os
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
 
 from node.net.bulk.file_range import FileRange
@@ -22,10 +22,18 @@ class Awaited(Enum):
     """Everything is written."""
     DESCRIPTOR = auto()
     """The descriptor is full, or the turn is over."""
+    DISK = auto()
+    """Another thread reads the next bytes of a file."""
 
 
 class PumpOutput:
-    def __init__(self, descriptor: int, tls: TlsState | None) -> None:
+    def __init__(
+        self, descriptor: int, tls: TlsState | None, on_loaded: Callable[[], None]
+    ) -> None:
+        """Any thread calls ``on_loaded`` when the disk has answered."""
+        self.awaited = Awaited.OWNER
+        """Any thread may read it."""
+        self._on_loaded = on_loaded
         self._descriptor = descriptor
         self._tls = tls
         self._pieces: deque[memoryview | FileRange] = deque()
@@ -51,36 +59,47 @@ class PumpOutput:
         self._pieces.clear()
         self._unsent = _NOTHING
 
-    def write(self) -> Awaited:
-        """Writes for one turn."""
+    def write(self) -> None:
+        """Writes for one turn, and sets ``awaited``."""
+        try:
+            self.awaited = self._write_turn()
+        except BlockingIOError:
+            self.awaited = Awaited.DESCRIPTOR
+
+    def _write_turn(self) -> Awaited:
         moved = 0
         while self._unsent or self._pieces or (self._tls and self._tls.outgoing.pending):
             if moved >= TURN_BYTES:
                 return Awaited.DESCRIPTOR
-            try:
-                moved += self._write_once()
-            except BlockingIOError:
-                return Awaited.DESCRIPTOR
+            piece = self._pieces[0] if self._pieces and not self._unsent else None
+            if isinstance(piece, FileRange) and piece.can_skip_copy and not self._tls:
+                size = piece.send_to(self._descriptor, TURN_BYTES)
+                self._advance(size)
+            elif self._unsent or self._prepare(piece):
+                size = os.write(self._descriptor, self._unsent)
+                self._unsent = self._unsent[size:]
+            else:
+                return Awaited.DISK
+            moved += size
         self._unsent = _NOTHING  # an empty slice would keep its whole buffer alive
         return Awaited.OWNER
 
-    def _write_once(self) -> int:
-        if not self._unsent and self._pieces:
-            piece = self._pieces[0]
-            if isinstance(piece, FileRange) and not (self._tls or piece.on_read):
-                size = piece.send_to(self._descriptor, TURN_BYTES)
-                self._advance(size)
-                return size
-            plain = piece.read(WRITE_BYTES) if isinstance(piece, FileRange) else piece[:WRITE_BYTES]
-            if self._tls:
-                self._tls.encrypt(plain)
-            self._unsent = memoryview(self._tls.outgoing.read() if self._tls else plain)
+    def _prepare(self, piece: memoryview | FileRange | None) -> bool:
+        """Fills ``_unsent``. Returns false if that needs the disk.
+        Without a piece, only a reply of TLS itself is left to send."""
+        plain: bytes | memoryview | None = b""
+        if isinstance(piece, FileRange):
+            plain = piece.read(WRITE_BYTES, self._on_loaded)
+        elif piece is not None:
+            plain = piece[:WRITE_BYTES]
+        if plain is None:
+            return False
+        if self._tls:
+            self._tls.encrypt(plain)
+        self._unsent = memoryview(self._tls.outgoing.read() if self._tls else plain)
+        if piece is not None:
             self._advance(len(plain))
-        elif not self._unsent and self._tls:
-            self._unsent = memoryview(self._tls.outgoing.read())
-        size = os.write(self._descriptor, self._unsent)
-        self._unsent = self._unsent[size:]
-        return size
+        return True
 
     def _advance(self, size: int) -> None:
         if not size:

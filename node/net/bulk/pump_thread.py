@@ -7,6 +7,7 @@ An error or ``stop`` leads to ``STOPPED`` at once. The callbacks run on the node
 
 import asyncio
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from enum import Enum, auto
 
 from node.net.bulk.file_range import FileRange
@@ -48,7 +49,7 @@ class PumpThread:
         gather_s: float,
         rest_s: float,
     ) -> None:
-        self.output = PumpOutput(lease.descriptor, tls)
+        self.output = PumpOutput(lease.descriptor, tls, self._on_loaded)
         self._input = PumpInput(lease, tls, input_bytes_max)
         self._lease = lease
         self._tls = tls
@@ -96,7 +97,8 @@ class PumpThread:
     # ------------------------------------------------------------ output
 
     def _write(self) -> None:
-        awaited = self.output.write()
+        self.output.write()
+        awaited = self.output.awaited
         self._poll_output(awaited is Awaited.DESCRIPTOR)
         if awaited is not Awaited.OWNER:
             return
@@ -104,6 +106,15 @@ class PumpThread:
             self.stop()
         else:
             self._lease.on_loop(self._on_written, self.output.sent_bytes)
+
+    def _on_loaded(self) -> None:
+        """Runs in any thread."""
+        with suppress(RuntimeError):  # the transfer thread has ended
+            self._lease.loop.call_soon_threadsafe(self._run, self._write_loaded)
+
+    def _write_loaded(self) -> None:
+        if self.output.awaited is Awaited.DISK:  # otherwise an earlier turn has found the bytes
+            self._write()
 
     def _check_files(self) -> None:
         files = self.output.files
