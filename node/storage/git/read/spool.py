@@ -6,14 +6,18 @@ The bytes are sent from the page cache. If they have left it, a thread reads the
 
 import os
 import tempfile
+from collections.abc import Callable
 from pathlib import Path
-from typing import IO
+from typing import IO, TypeVar
 
 from node.ports.errors import DiskRefused
 from node.ports.stored import Stored
+from node.storage.errors import refusal
 from node.storage.files import write_all
 from node.storage.page_cache import LOAD_BYTES, is_cached, load
 from node.storage.threads import Threads
+
+T = TypeVar("T")
 
 
 class DiskSpool:
@@ -34,15 +38,27 @@ class DiskSpool:
         write_all(self._file.fileno(), content)
 
     async def read(self, at: int, size: int) -> bytes | Stored:
-        """Reads bytes. If a thread does the read, cancellation waits for it, so that the file is
-        not closed too early."""
+        """Reads bytes. The spool may be closed meanwhile, so a thread gets its own descriptor."""
         assert self._file is not None, "nothing was appended"
         file = self._file
         if not is_cached(file.fileno(), at, size):
             if size <= LOAD_BYTES:
-                return await self._threads.finish(os.pread, file.fileno(), size, at)
-            await self._threads.finish(load, file.fileno(), at, size)
+                return await self._in_thread(file, lambda own: os.pread(own, size, at))
+            await self._in_thread(file, lambda own: load(own, at, size))
         return Stored(file, at, size)
+
+    async def _in_thread(self, file: IO[bytes], read: Callable[[int], T]) -> T:
+        try:
+            own = os.fdopen(os.dup(file.fileno()), "rb", buffering=0)
+        except OSError as error:
+            raise refusal(error) from error
+
+        def read_and_close() -> T:
+            with own:
+                return read(own.fileno())
+
+        with own:  # in case no thread takes the work
+            return await self._threads.finish(read_and_close)
 
     def close(self) -> None:
         """The last descriptor is closed in a thread, because that frees the file's pages."""
