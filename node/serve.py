@@ -60,6 +60,7 @@ from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
+from node.net.bulk.threads import allow_threads
 from node.net.dialer import Dialer
 from node.net.resolver import ADDRESSES
 from node.net.sockets import SystemSockets
@@ -361,6 +362,7 @@ class _FrontEnd:
         readiness = runtime.readiness
         link = runtime.base.traces.link if config.otlp_url else None
         self._capacity = capacity = Capacity.of(config)
+        allow_threads(capacity.transfer_threads)
         self._workers = Workers(store.git_environment, capacity=capacity)
         self._for_rest = rest_workers(store.git_environment, capacity)
         smart_http = SmartHttp(service, config)
@@ -515,4 +517,5 @@ def _limits(config: Config) -> GitLimits:
         pushes_max=config.pushes_max or capacity.pushes,
         fetches_max=config.fetches_max or capacity.fetches,
         pack_threads=capacity.pack_threads,
+        index_threads=capacity.index_threads,
     )

@@ -74,6 +74,16 @@ class Capacity:
     def pack_threads(self) -> int:
         return _between(2, self.slots // 2, 16)
 
+    @property
+    def index_threads(self) -> int:
+        return min(self.cores, 4)
+
+    @property
+    def transfer_threads(self) -> int:
+        """One core is left for the node's loop. More than four threads would keep it from the
+        interpreter's lock, which a part of each transfer needs."""
+        return _between(1, self.cores - 1, 4)
+
 
 def machine_cores() -> int:
     """The cores that this process may run on, or its CPU quota, rounded up, if that is less."""

@@ -11,10 +11,6 @@ import threading
 from collections.abc import Callable
 from contextlib import suppress
 
-THREADS_MAX = min(max((os.cpu_count() or 1) - 1, 1), 4)
-"""One core is left for the node's loop. More than four threads would keep it from the interpreter's
-lock, which a part of each transfer needs."""
-
 TURN_BYTES = 1024**2
 """How much a transfer moves before the next one in its thread has a turn."""
 
@@ -23,9 +19,16 @@ INPUT_BYTES = 8 * 1024**2
 SHARE_BYTES_MIN = 128 * 1024
 SHARE_BYTES_MAX = 2 * 1024**2
 
+_threads_max = 1
 _lock = threading.Lock()
 _leases: dict[asyncio.AbstractEventLoop, set["Lease"]] = {}
 _gathering: set["Lease"] = set()
+
+
+def allow_threads(count: int) -> None:
+    """Sets the number of transfer threads that this process may have."""
+    global _threads_max
+    _threads_max = count
 
 
 class Lease:
@@ -41,7 +44,7 @@ class Lease:
         self.closed = False
         self.descriptor = os.dup(descriptor)
         with _lock:
-            if len(_leases) < THREADS_MAX:
+            if len(_leases) < _threads_max:
                 with suppress(OSError, RuntimeError):  # a running thread can take the transfer
                     _leases[_start_thread()] = set()
             if not _leases:

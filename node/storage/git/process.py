@@ -89,6 +89,8 @@ class GitLimits:
     fetches_max: int = 16
     pack_threads: int = 2
     """The threads with which one fetch searches for deltas."""
+    index_threads: int = 2
+    """The threads that resolve the deltas of a large pack."""
     warm_max: int = 4
     """The number of prestarted ``git index-pack`` processes for small pushes; 0 turns them off."""
     warm_idle_s: float = 20.0

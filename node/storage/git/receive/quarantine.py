@@ -10,7 +10,6 @@ limit (O1), it is kept in memory, to be included in messages and in the journal.
 """
 
 import asyncio
-import os
 import secrets
 import time
 from collections.abc import AsyncIterator, Callable, Collection, Mapping, Sequence
@@ -59,9 +58,6 @@ PACE_BYTES_PER_S = 32 * 1024
 PACE_GRACE_S = 5.0
 """After this grace period, a large upload must reach ``PACE_BYTES_PER_S`` whenever other pushes are
 waiting."""
-
-INDEX_THREADS = min(os.cpu_count() or 1, 4)
-"""The number of threads that resolve the deltas of a large pack."""
 
 DISK_CHECK_BYTES = 16 * 1024**2
 """Free space is checked again after this many bytes."""
@@ -190,8 +186,9 @@ class Intake:
         If git runs out of memory while using several threads, retries with a single thread."""
         threads = self.shared.threads
         folder = f"{self.shared.quarantine}/{self._txn}"
+        index_threads = self.shared.limits.index_threads
         index_pack = IndexPack(
-            self.shared.git, folder, self.object_format, INDEX_THREADS, self._source_bytes
+            self.shared.git, folder, self.object_format, index_threads, self._source_bytes
         )
         try:
             try:
@@ -200,7 +197,7 @@ class Intake:
                 # The trailing checksum is excluded, because git writes it only after appending the
                 # bases of a thin pack.
                 size_bytes = self._fed_bytes - self.object_format.oid_bytes
-                if INDEX_THREADS <= 1 or size_bytes <= 0:
+                if index_threads <= 1 or size_bytes <= 0:
                     raise
                 received = await threads.finish(index_pack.received, size_bytes)
                 if not received:

@@ -165,7 +165,7 @@ async def test_small_requests_and_messages_between_nodes_stay_on_the_loop(
 async def test_stalled_clients_do_not_occupy_the_only_thread(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(threads, "THREADS_MAX", 1)
+    monkeypatch.setattr(threads, "_threads_max", 1)
     async with serving(tmp_path, PATIENT, app, tls=True) as server:
         *stalled, quick = [await server.connect() for _ in range(6)]
         for client in stalled:
@@ -299,7 +299,7 @@ async def test_an_unanswered_handshake_counts_as_a_connection_timeout() -> None:
                 await session.get(f"https://127.0.0.1:{silent.getsockname()[1]}/")
 
 
-async def test_a_pipe_is_read_only_a_little_ahead_and_its_writer_notices_the_stall() -> None:
+async def test_a_pipe_is_read_only_a_little_ahead() -> None:
     ends = os.pipe2(os.O_NONBLOCK)
     with closing(BulkPipe(ends[0])) as reader, closing(BulkPipe(ends[1])) as writer:
         for end in ends:
@@ -307,7 +307,7 @@ async def test_a_pipe_is_read_only_a_little_ahead_and_its_writer_notices_the_sta
         await writer.write(b"first")
         assert await reader.read() == b"first"
         with pytest.raises(TimeoutError):
-            await writer.write(CONTENT, stall_s=0.1)
+            await asyncio.wait_for(writer.write(CONTENT), 0.1)
         writer.close()
         received = b""
         while piece := await reader.read():

@@ -11,7 +11,6 @@ from node.ports.errors import PackRefused
 from node.protocol.model.ids import Oid
 from node.storage.git.packs.multi_pack_index import write_index
 from node.storage.git.process import GitLimits
-from node.storage.git.receive import quarantine
 from node.storage.git.receive.index_pack import IndexPack
 from node.storage.git.store import DiskObjects
 from tests.support.values.git import (
@@ -33,10 +32,9 @@ MIB = 1024**2
 FILE = b"100644"
 
 
-def store(folder: Path, memory_mib: int) -> DiskObjects:
-    return DiskObjects(
-        folder / "data", GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=memory_mib * MIB)
-    )
+def store(folder: Path, memory_mib: int, **others: int) -> DiskObjects:
+    limits = GitLimits(warm_max=0, free_bytes_min=0, memory_bytes_max=memory_mib * MIB, **others)
+    return DiskObjects(folder / "data", limits)
 
 
 def committed(file: Thing, *parents: Thing) -> tuple[Thing, Thing]:
@@ -118,8 +116,7 @@ async def test_indexing_falls_back_to_one_thread_if_several_threads_run_out_of_m
     monkeypatch.setattr(
         IndexPack, "start", lambda self, repository: started.append(self) or start(self, repository)
     )
-    monkeypatch.setattr(quarantine, "INDEX_THREADS", 4)
-    objects = store(tmp_path, 75)
+    objects = store(tmp_path, 75, index_threads=4)
     await created(objects)
     async with await receive(objects, pack) as received:
         assert received.packs[0].name == f"pack-{pack[-20:].hex()}"
