@@ -14,10 +14,10 @@ import asyncio
 import ctypes
 import faulthandler
 import os
-import resource
 import sys
 from collections.abc import AsyncIterator, Iterator
 from contextlib import AbstractAsyncContextManager, asynccontextmanager, closing
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import cast
@@ -44,6 +44,7 @@ from broker.direct_server import DirectServer
 from node.answers.nodes import IgnoredSetting
 from node.catalog.nodes import NodeRecord
 from node.common.logs import configure
+from node.common.platform import descriptors
 from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import watch_python
 from node.common.platform.system import VERSION, SystemClock, SystemEntropy
@@ -116,22 +117,18 @@ cluster or serves alone."""
 M_ARENA_MAX = -8
 """The ``mallopt`` parameter from malloc.h."""
 
-DESCRIPTORS = 8192
-"""The open file limit. Each client needs a descriptor, and perhaps another for its response.
-The usual default is 1,024."""
-
 
 def serve(config_path: Path, log_file: Path | None = None) -> None:
     """Run until SIGTERM or SIGINT. Exits 1 with one clear line when the node cannot start."""
     one_heap()
     faulthandler.enable(2)  # if the interpreter crashes, log a traceback
     sys.setswitchinterval(SWITCH_INTERVAL_S)
-    raise_file_limit()
     try:
         check_environment()
         opened = migrate_settings(config_path)
         config = Config.from_file(config_path)
         configure(config.log_level, log_file)
+        descriptors.raise_file_limit(config.connections_max)
         if opened:
             log.warning("access stays open", reason=STAYS_OPEN)
         overridden = list(overridden_settings(read_toml(config_path), os.environ))
@@ -150,14 +147,6 @@ def one_heap() -> None:
     mallopt = getattr(ctypes.CDLL(None), "mallopt", None)
     if mallopt:
         mallopt(M_ARENA_MAX, 1)
-
-
-def raise_file_limit() -> None:
-    """Raise the limit of open files to ``DESCRIPTORS``, or as far as the system allows."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    wanted = DESCRIPTORS if hard == resource.RLIM_INFINITY else min(DESCRIPTORS, hard)
-    if soft != resource.RLIM_INFINITY and soft < wanted:
-        resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
 
 
 async def _serve(config: Config, overridden: list[IgnoredSetting]) -> None:
@@ -367,7 +356,9 @@ class _FrontEnd:
         self._for_rest = rest_workers(store.git_environment, capacity)
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
-        self._connections = Connections(Limits.of(config), request_log)
+        limits = _connection_limits(config)
+        runtime.cluster.peers.outages.fit_to(limits.connections_max)
+        self._connections = Connections(limits, request_log)
         upstream = Upstream(service.routing, network.http_peers.tls, network.dialer)
         ssh = SshContext(
             service, config, request_log, smart_http.budget, smart_http.rate_limiter, upstream
@@ -503,6 +494,18 @@ def _bucket(config: Config) -> Bucket | None:
     from node.storage.lfs.bucket import S3Bucket  # importing botocore costs time and memory
 
     return S3Bucket(config)
+
+
+def _connection_limits(config: Config) -> Limits:
+    fitting = descriptors.connections_that_fit(config.connections_max)
+    if fitting < config.connections_max:
+        needed = descriptors.needed_for(config.connections_max)
+        log.warning(
+            "connections limited",
+            connections=fitting,
+            reason=f"connections_max needs {needed} open files: raise the hard limit (ulimit -Hn)",
+        )
+    return replace(Limits.of(config), connections_max=fitting)
 
 
 def _limits(config: Config) -> GitLimits:

@@ -1,7 +1,7 @@
 """Logs one JSON object per line to standard error, including the log records of libraries.
 
 No request fails because of the log (W4): a line that cannot be written is dropped and counted.
-``Throttle`` limits the lines that a client can cause.
+``Throttle`` limits the lines that a client can cause. The lines of each library are limited too.
 """
 
 import asyncio
@@ -10,6 +10,7 @@ import os
 import sys
 import threading
 import time
+from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
@@ -62,6 +63,7 @@ def configure(level: str = "info", file: Path | None = None) -> None:
         cache_logger_on_first_use=True,
     )
     handler = logging.StreamHandler(output)
+    handler.addFilter(_LibraryThrottle())
     handler.setFormatter(
         structlog.stdlib.ProcessorFormatter(
             foreign_pre_chain=[*shared, structlog.stdlib.add_logger_name],
@@ -107,8 +109,48 @@ class Throttle:
     def _sum_up(self) -> None:
         left_out = self._lines - LINES_PER_S
         self._lines = 0
-        TALLY.dropped += left_out
-        log.warning("lines left out", kind=self._kind, count=left_out)
+        _report_left_out(self._kind, left_out)
+
+
+class _LibraryThrottle(logging.Filter):
+    """Does for each library what ``Throttle`` does, but in any thread and without an event loop.
+    Without free descriptors, asyncio alone logs a thousand tracebacks in a second."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._lock = threading.RLock()  # a finalizer may log at any moment
+        self._lines: Counter[str] = Counter()
+        self._ends_at = float("-inf")
+
+    def filter(self, record: logging.LogRecord) -> bool:
+        library = record.name.partition(".")[0]
+        with self._lock:
+            if time.monotonic() >= self._ends_at:
+                self._sum_up()
+                self._ends_at = time.monotonic() + 1
+            self._lines[library] += 1
+            lines = self._lines[library]
+            if lines == LINES_PER_S + 1:
+                timer = threading.Timer(self._ends_at - time.monotonic(), self._sum_up)
+                timer.daemon = True
+                with suppress(RuntimeError):  # without a thread, the next record sums up
+                    timer.start()
+        return lines <= LINES_PER_S
+
+    def _sum_up(self) -> None:
+        with self._lock:
+            if time.monotonic() < self._ends_at:  # a record came before the timer
+                return
+            counted = self._lines
+            self._lines = Counter()
+        for library, lines in counted.items():
+            if lines > LINES_PER_S:
+                _report_left_out(library, lines - LINES_PER_S)
+
+
+def _report_left_out(kind: str, count: int) -> None:
+    TALLY.dropped += count
+    log.warning("lines left out", kind=kind, count=count)
 
 
 class _Output:

@@ -79,8 +79,7 @@ class Outages:
     def __init__(self, config: Config, clock: Clock, peers: Collection[NodeId]) -> None:
         """All ``peers`` count as missing until they have answered."""
         self.waiting = 0
-        self.waiting_max = config.connections_max // 2
-        """Waiting requests keep their connections, and must leave some for other requests."""
+        self.fit_to(config.connections_max)
         self._me = config.me
         self._wait_s = config.outage_wait_s
         self._limit_s = max(config.timing.limit_s, config.outage_wait_s)
@@ -90,6 +89,10 @@ class Outages:
         self._waiters = Waiters()
         self._given_up_at = BoundedDict[frozenset[NodeId], float](GIVEN_UP_MAX)
         """When a request last gave up on these voters. They may answer only heartbeats."""
+
+    def fit_to(self, connections_max: int) -> None:
+        """Waiting requests keep their connections, and must leave some for other requests."""
+        self.waiting_max = connections_max // 2
 
     def update(self, peers: frozenset[NodeId], suspected: frozenset[NodeId]) -> None:
         now = self._clock.now()

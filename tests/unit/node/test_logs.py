@@ -86,3 +86,24 @@ logging.getLogger("broker").warning("message dead-lettered: %s: %s", "refused", 
         {**line, "event": name, "alias_of": line["event"]}
         for line, name in zip(lines[::2], former, strict=True)
     ]
+
+
+def test_a_flood_from_one_library_is_summed_up_and_hides_no_other_library() -> None:
+    script = """import time
+logs.time = type("Clock", (), {"monotonic": lambda: now, "time": time.time})
+now = 0
+logs.configure()
+for _ in range(1000): logging.getLogger("asyncio").error("flood", exc_info=OSError())
+logging.getLogger("pika.channel").error("other")
+now = 1
+while not logs.TALLY.dropped: time.sleep(0.01)
+logging.getLogger("asyncio").error("later")
+time.sleep(0.1)"""
+    lines = [json.loads(line) for line in run(script).stderr.splitlines()]
+    summaries = [(line["kind"], line["count"]) for line in lines if "count" in line]
+    assert summaries == [("asyncio", 980)]
+    assert [line["event"] for line in lines if "count" not in line] == [
+        *["flood"] * 20,
+        "other",
+        "later",
+    ]
