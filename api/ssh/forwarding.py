@@ -11,6 +11,7 @@ import socket
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import closing, suppress
 from http import HTTPStatus
+from time import monotonic
 
 import msgspec
 from starlette.requests import ClientDisconnect, Request
@@ -19,7 +20,8 @@ from starlette.types import Receive, Scope, Send
 from api.forwarding.upstream import SIGNATURE_HEADER, Outgoing, Upstream, VoterLost
 from api.git.exchange import ClientStalled
 from api.git.pkt import PktParser, pkt
-from api.problems import problem
+from api.problems import new_request_id, problem
+from api.request_log import RequestLogEntry
 from api.ssh.call import Failed, SshContext
 from api.ssh.channel import DELIVERY_S, Channel
 from node.access.rules import Credential
@@ -114,6 +116,10 @@ async def forward(
             raise Failed(lost.for_push(config.client_url)) from lost
         raise Failed(f"{lost}; try again") from lost
     except ClientStalled as error:
+        # The voter sees only that this node has closed the connection.
+        log_entry = RequestLogEntry(new_request_id(), "push" if pushes else "clone", monotonic())
+        log_entry.record("left", str(error))
+        ssh_context.request_log.end(log_entry, channel.scope(log_entry))
         raise Failed(str(error)) from error
 
 
