@@ -36,6 +36,11 @@ class ForwardedBody:
         self._begun |= message["type"] == "http.request"
         return message
 
+    def close(self) -> None:
+        """Lets go of the connection. A timer that the request has started may keep this object."""
+        self._receive = _disconnected
+        self._unread.clear()
+
     async def require(self) -> None:
         """Asks for the body if the handler has not.
         Raises ``ClientDisconnect`` unless it begins."""
@@ -45,3 +50,7 @@ class ForwardedBody:
                     self._unread.append(await self.receive())
         if not self._begun:
             raise ClientDisconnect
+
+
+async def _disconnected() -> Message:
+    return {"type": "http.disconnect"}

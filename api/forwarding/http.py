@@ -13,7 +13,7 @@ It is also run again after a short outage in which no voter could be reached.
 import asyncio
 import json
 from collections.abc import AsyncIterator
-from contextlib import suppress
+from contextlib import closing, nullcontext, suppress
 from http import HTTPStatus
 from urllib.parse import quote, quote_from_bytes
 
@@ -116,7 +116,7 @@ class HttpForwarding:
                 return await app(scope, receive, send)
             body = _Body(receive)
             retry = self._upstream.routing.retry()
-            with Patience() as patience:
+            with Patience() as patience, scope.get("closes_body", nullcontext()):
                 # A probe is there to report an outage.
                 patience.exhausted = scope["path"] in PROBES
                 while await self._serve(app, scope, body, send, retry):
@@ -202,6 +202,7 @@ class HttpForwarding:
             "headers": headers,
             "state": {"txn": txn},
             "forwarded": request,
+            "closes_body": closing(body),
             SITE: context.site or (self._config.public_url and self._config.client_url),
         }
         return original, body.receive, send_answer

@@ -43,7 +43,7 @@ from node.common.counts import Load
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.common.text.hosts import parse_address
 from node.net.bulk.layer import LARGE_BYTES, SMALL_PIECE_BYTES, BulkLayer
-from node.net.bulk.piece_size import unsent_bytes
+from node.net.bulk.piece_size import show_unsent_bytes
 from node.ports.stored import Stored
 
 UNSENT_BYTES = 64 * 1024
@@ -398,7 +398,7 @@ class Connection(HttpToolsProtocol):
         response headers together with the first part of the body, and closes the connection if the
         request was not read completely."""
         cycle = self.cycle
-        unsent_bytes.set(self.transport.get_write_buffer_size)
+        show_unsent_bytes(self.transport.get_write_buffer_size)
 
         async def watched_receive() -> Any:
             self.transport.uncork()  # the client may wait for the headers before it sends more

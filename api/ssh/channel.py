@@ -20,7 +20,7 @@ from api.streams import piece_in
 from node.common.text.printable import printable_lines
 from node.config import Config
 from node.net import tcp
-from node.net.bulk.piece_size import unsent_bytes
+from node.net.bulk.piece_size import show_unsent_bytes
 from node.net.bulk.pipes import BulkPipe
 from node.net.pace import FORWARDED_S, Pace
 from node.peers.peers import repeating
@@ -305,7 +305,7 @@ class Channel:
         Otherwise the body is empty."""
         if pack:
             scope = {**scope, "headers": [*scope["headers"], *_OPEN_ENDED.items()]}
-        unsent_bytes.set(self._unsent_bytes)
+        show_unsent_bytes(self._unsent_bytes)
         receive = self._pack(pack) if pack else self._gone
         send = partial(self._send, log_entry_of(scope))
         return GitExchange(scope, receive, send, self._config)

@@ -46,12 +46,11 @@ class ConnectionWatch:
 
     def start(self, transport: asyncio.Transport, on_lost: Callable[[], None]) -> None:
         self.lost = False
-        self._transport = transport
         self._socket: socket = transport.get_extra_info("socket")
         self._on_lost = on_lost
         self._began_at = self._loop.time()
         self._moved_bytes: int | None = None
-        self._check_later()
+        self._check_later(transport)
 
     def stop(self) -> None:
         if self._timer is not None:
@@ -59,10 +58,11 @@ class ConnectionWatch:
         if self._moved_bytes is not None:
             tcp.set_probing(self._socket, on=False)
 
-    def _check_later(self) -> None:
-        self._timer = self._loop.call_later(min(CHECK_S, self.first_s / 3), self._check)
+    def _check_later(self, transport: asyncio.Transport) -> None:
+        """Only the timer holds the transport, because the watch may outlive its request."""
+        self._timer = self._loop.call_later(min(CHECK_S, self.first_s / 3), self._check, transport)
 
-    def _check(self) -> None:
+    def _check(self, transport: asyncio.Transport) -> None:
         state = tcp.state_of(self._socket)
         if state is None:
             return
@@ -78,9 +78,9 @@ class ConnectionWatch:
             self.lost = True
             self._on_lost()
             tcp.discard_unsent(self._socket)
-            self._transport.abort()
+            transport.abort()
         else:
-            self._check_later()
+            self._check_later(transport)
 
     def _is_lost(self, state: tcp.TcpState) -> bool:
         age_s = self._loop.time() - self._began_at

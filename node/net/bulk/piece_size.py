@@ -7,6 +7,7 @@ sees progress only between pieces, so a slow reader gets small ones.
 from collections.abc import Callable
 from contextvars import ContextVar
 from time import monotonic
+from weakref import WeakMethod
 
 BYTES_MIN = 256 * 1024
 BYTES_MAX = 4 * 1024**2
@@ -18,6 +19,18 @@ GROWTH = 2
 unsent_bytes: ContextVar[Callable[[], int]] = ContextVar("unsent_bytes")
 """Tells how much output the current request's client has yet to take. With it, a source can see
 the progress within a large piece, whose reader may have slowed down."""
+
+
+def show_unsent_bytes(method: Callable[[], int]) -> None:
+    """Sets ``unsent_bytes`` to a bound method, but does not keep its connection alive.
+    Any timer or task that a request starts inherits the variable."""
+    weak = WeakMethod(method)
+
+    def current() -> int:
+        alive = weak()
+        return alive() if alive else 0
+
+    unsent_bytes.set(current)
 
 
 class PieceSize:

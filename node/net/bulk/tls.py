@@ -52,7 +52,7 @@ class TlsTransport(asyncio.Protocol, asyncio.Transport):
         self._connection = connection
         self._inner: asyncio.Transport
         self._established = False
-        """Whether the handshake is complete."""
+        """Whether the handshake is complete, and the connection has not been lost."""
         self._early = bytearray()
         """Output that was written before the handshake completed.
         Only error responses are written that early."""
@@ -70,6 +70,9 @@ class TlsTransport(asyncio.Protocol, asyncio.Transport):
         self._connection.connection_made(self)
 
     def connection_lost(self, exc: Exception | None) -> None:
+        # The layers refer to each other, so the buffers would wait for a full garbage collection.
+        self._established = False
+        del self._state
         self._connection.connection_lost(exc)
 
     def data_received(self, data: bytes) -> None:
@@ -178,8 +181,6 @@ class TlsTransport(asyncio.Protocol, asyncio.Transport):
         return self._inner.get_write_buffer_size()
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        if name == "tls_state":
-            return self._state
-        if name == "sslcontext":
-            return self._state.context
+        if name in ("tls_state", "sslcontext") and not self.is_closing():
+            return self._state if name == "tls_state" else self._state.context
         return self._inner.get_extra_info(name, default)
