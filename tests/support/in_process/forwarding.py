@@ -2,6 +2,7 @@
 Each has a real HTTP server, so that requests can be forwarded."""
 
 import asyncio
+import ssl
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
@@ -9,19 +10,25 @@ from api.app import create_app
 from api.forwarding.upstream import Upstream
 from api.git.smart_http import SmartHttp
 from api.request_log import RequestLog
+from api.server.connection import Connections
 from api.server.server import listen, serve
 from api.ssh.call import SshContext
 from api.web.app import Web
+from node.crypto.tls import ServerCertificate
 from node.protocol.model.names import RepositoryName
+from tests.support.fakes.service import make_config
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster
 from tests.support.in_process.site import WebSite
+from tests.support.values.certificates import certify
 from tests.support.waiting import until
 
 NODES = (A, B, C, "node-4")
 
 
 class ForwardingSite(WebSite):
-    def __init__(self, cluster, folder):
+    def __init__(self, cluster, folder, tls=None):
+        self.tls = tls
+        """The context of a TLS client, if the servers use TLS."""
         self.ssh_contexts = {}
         self.servers = {}
         self.forwarded = []
@@ -41,7 +48,7 @@ class ForwardingSite(WebSite):
         service = self.cluster[node].service
         config = self.cluster.config(node)
         git = SmartHttp(service, config)
-        upstream = Upstream(service.routing, lambda _: None)
+        upstream = Upstream(service.routing, lambda _: self.tls)
         ssh = self.ssh_contexts[node] = SshContext(
             service, config, RequestLog(), git.budget, git.rate_limiter, upstream
         )
@@ -91,7 +98,13 @@ class ForwardingSite(WebSite):
 
 
 @asynccontextmanager
-async def forwarding_site(folder, nodes=NODES, **settings):
+async def forwarding_site(folder, nodes=NODES, *, limits=None, tls=False, **settings):
+    certificate = context = None
+    if tls:
+        chain, key = certify(folder)
+        certificate = ServerCertificate.of(make_config(folder, tls_certificate=chain, tls_key=key))
+        context = ssl.create_default_context(cafile=chain)
+    host = "https://localhost" if tls else "http://127.0.0.1"
     async with AsyncExitStack() as stack:
         sockets = {node: stack.enter_context(listen("127.0.0.1", 0)) for node in nodes}
         cluster = InProcessCluster(
@@ -100,7 +113,7 @@ async def forwarding_site(folder, nodes=NODES, **settings):
             **{"access": "tokens", "replicas": 3, "trash_days": 7, **settings},
         )
         cluster.members = tuple(
-            each.model_copy(update={"url": f"http://127.0.0.1:{sockets[each.id].getsockname()[1]}"})
+            each.model_copy(update={"url": f"{host}:{sockets[each.id].getsockname()[1]}"})
             for each in cluster.members
         )
         await stack.enter_async_context(cluster)
@@ -108,12 +121,14 @@ async def forwarding_site(folder, nodes=NODES, **settings):
             lambda: all(cluster[node].service.access.state.lists.complete for node in nodes),
             every_s=0.02,
         )
-        site = ForwardingSite(cluster, folder)
+        site = ForwardingSite(cluster, folder, context)
         for node in nodes:
             stack.push_async_callback(site.workers[node].close)
             serving = serve(
                 site.apps[node],
                 cluster.config(node),
+                connections=limits and Connections(limits),
+                certificate=certificate,
                 sockets=[sockets[node]],
                 cut=site.cuts[node],
                 stop=site.stops[node],

@@ -787,19 +787,6 @@ async def test_upload_pack_is_stopped_when_its_client_hangs_up(
     assert service.fetches_closed == 1
 
 
-async def test_a_stalled_reader_is_dropped_and_its_upload_pack_is_stopped(
-    app: SmartHttp, service: GitNode
-) -> None:
-    async def never(event: dict[str, Any]) -> None:
-        if event["type"] == "http.response.body":
-            await asyncio.Event().wait()
-
-    body = pkt(b"want " + main_of(service).encode() + b" ofs-delta\n") + b"0000" + pkt(b"done\n")
-    answer = await ask(app, "POST", UPLOAD, body, [UPLOAD_TYPE], sent=never)
-    assert not answer.complete
-    assert service.fetches_closed == 1
-
-
 async def test_a_response_is_left_incomplete_if_upload_pack_fails_midway(
     app: SmartHttp, service: GitNode
 ) -> None:

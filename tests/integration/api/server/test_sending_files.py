@@ -5,16 +5,22 @@ import asyncio
 import os
 import socket
 import tempfile
+import threading
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
 
 import pytest
 
-from node.ports.stored import Stored
+from api.streams import ByteStream
+from node.net.bulk import file_range
+from node.net.bulk import threads as transfer_threads
+from node.ports.stored import Stored, as_bytes
 from node.storage.git.read.spool import DiskSpool
 from node.storage.threads import Threads
-from tests.support.in_process.front_end import Client, Server, lifespan, serving
+from tests.support.crawling_link import Link
+from tests.support.in_process.front_end import QUICK, Client, Server, lifespan, serving
 
 CONTENT = os.urandom(3 * 1024**2 + 1)
 ASK = b"GET / HTTP/1.1\r\nHost: a\r\n\r\n"
@@ -181,3 +187,135 @@ async def test_data_that_is_not_in_the_page_cache_is_read_on_a_thread(
     spool.close()
     assert part.file.closed
     threads.close()
+
+
+@pytest.fixture
+def slow_disk(monkeypatch: pytest.MonkeyPatch, file: IO[bytes]) -> Iterator[Any]:
+    """Takes the file out of the page cache. Yields two events: a read waits, and it may go on."""
+    waits = threading.Event()
+    go_on = threading.Event()
+    inode = os.fstat(file.fileno()).st_ino
+    pread = os.pread
+
+    def cached(descriptor: int, buffers: list[bytearray], at: int, flags: int) -> int:
+        if os.fstat(descriptor).st_ino == inode:
+            raise BlockingIOError
+        content = pread(descriptor, len(buffers[0]), at)
+        buffers[0][: len(content)] = content
+        return len(content)
+
+    def from_disk(descriptor: int, size: int, at: int) -> bytes:
+        if os.fstat(descriptor).st_ino == inode:
+            waits.set()
+            assert go_on.wait(30)
+        return pread(descriptor, size, at)
+
+    monkeypatch.setattr(os, "RWF_NOWAIT", 8, raising=False)
+    monkeypatch.setattr(os, "preadv", cached)
+    monkeypatch.setattr(os, "pread", from_disk)
+    monkeypatch.setattr(file_range, "FRESH_S", 0)
+    yield waits, go_on
+    go_on.set()
+
+
+@pytest.mark.parametrize("tls", [False, True])
+async def test_a_slow_disk_neither_stalls_other_downloads_nor_counts_against_the_client(
+    tmp_path: Path, file: IO[bytes], slow_disk: Any, monkeypatch: pytest.MonkeyPatch, tls: bool
+) -> None:
+    monkeypatch.setattr(transfer_threads, "_threads_max", 1)
+    waits, go_on = slow_disk
+    app = Sender(file)
+    with tempfile.TemporaryFile(dir=tmp_path, buffering=0) as cached:
+        cached.write(CONTENT)
+        async with asyncio.timeout(30), serving(tmp_path, app=app, tls=tls) as server:
+            cold = await server.connect()
+            await cold.send(ASK)
+            assert await asyncio.to_thread(waits.wait, 30)
+            app.file = cached
+            hot = await server.connect()
+            await hot.send(ASK)
+            assert await body(hot) == b"first" + CONTENT + b"last"
+            await asyncio.sleep(1.5 * QUICK.write_stall_s)
+            go_on.set()
+            assert await body(cold) == b"first" + CONTENT + b"last"
+            for client in (hot, cold):
+                client.writer.close()
+
+
+async def test_a_copy_of_a_range_does_not_wait_for_the_disk_on_the_event_loop(
+    file: IO[bytes], slow_disk: Any
+) -> None:
+    async def pieces() -> Any:
+        yield Stored(file, 1, 600_000)
+
+    async def copy() -> bytes:
+        return b"".join([piece async for piece in as_bytes(pieces())])
+
+    waits, go_on = slow_disk
+    copying = asyncio.create_task(copy())
+    assert await asyncio.to_thread(waits.wait, 30)
+    go_on.set()
+    assert await copying == CONTENT[1:600_001]
+
+
+async def test_a_spool_that_is_closed_during_a_read_yields_no_bytes_of_another_file(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    threads = Threads(1)
+    spool = DiskSpool(tmp_path, threads)
+    await spool.append(b"ours")
+    monkeypatch.delattr(os, "RWF_NOWAIT", raising=False)
+    go_on = threading.Event()
+    threads.submit(go_on.wait, 30)
+    reading = asyncio.create_task(spool.read(0, 4))
+    await asyncio.sleep(0)
+    number = spool._file.fileno()
+    spool.close()
+    with tempfile.TemporaryFile(dir=tmp_path, buffering=0) as other:
+        assert other.fileno() == number
+        other.write(b"them")
+        go_on.set()
+        assert await reading == b"ours"
+    threads.close()
+
+
+async def test_a_stream_is_not_read_on_after_its_client_has_left(
+    tmp_path: Path, file: IO[bytes]
+) -> None:
+    closed = asyncio.Event()
+
+    async def endless() -> Any:
+        try:
+            while True:
+                yield Stored(file, 0, len(CONTENT))
+        finally:
+            closed.set()
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        await ByteStream(endless(), 200, "text/plain")(scope, receive, send)
+
+    async with asyncio.timeout(30), serving(tmp_path, app=app) as server:
+        client = await slow(server)
+        await client.send(ASK)
+        await client.reader.readexactly(1000)
+        client.writer.transport.abort()
+        await closed.wait()
+
+
+async def test_a_closing_connection_serves_a_slow_client_to_the_end(tmp_path: Path) -> None:
+    content = CONTENT[:400_000]
+
+    async def app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        headers = [(b"connection", b"close"), (b"content-length", b"%d" % len(content))]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        await send({"type": "http.response.body", "body": content})
+
+    async with asyncio.timeout(30), serving(tmp_path, app=app) as server:
+        link = Link(1000, lambda link: link.crawl(60_000, 2.5 * QUICK.write_stall_s))
+        async with link.to(server.port):
+            _, answer = await replace(server, port=link.port).say(ASK)
+    assert answer.endswith(content)

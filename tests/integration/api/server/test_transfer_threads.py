@@ -211,6 +211,31 @@ async def test_a_stop_lets_a_transfer_finish(tmp_path: Path) -> None:
     client.writer.close()
 
 
+@pytest.mark.parametrize("size", [200_000, 450_000, 650_000])
+async def test_a_paused_reader_gets_a_response_that_arrives_together_with_the_end_of_tls(
+    tmp_path: Path, size: int
+) -> None:
+    async def closing_app(scope: Any, receive: Any, send: Any) -> None:
+        if scope["type"] == "lifespan":
+            return await lifespan(receive, send)
+        headers = [(b"connection", b"close")]
+        await send({"type": "http.response.start", "status": 200, "headers": headers})
+        for at in range(0, size, 10_000):
+            await send(body_message(CONTENT[at : at + 10_000]))
+        await send({"type": "http.response.body", "body": b""})
+
+    received = b""
+    async with (
+        serving(tmp_path, PATIENT, closing_app, tls=True) as server,
+        session_with(server) as session,
+        session.get("/", ssl=server.tls, read_bufsize=4096) as response,
+    ):
+        async for piece in response.content.iter_any():
+            received += piece
+            await asyncio.sleep(0.002)
+    assert received == CONTENT[:size]
+
+
 async def test_a_damaged_tls_record_ends_an_upload_without_a_response(
     tmp_path: Path, tls_bytes: Counter[str]
 ) -> None:
