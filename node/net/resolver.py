@@ -91,22 +91,24 @@ class CachingConnector(_Connector):
             return await super()._create_connection(req, *args, **kwargs)
         tried = set(self.addresses(host))
         lookup = ADDRESSES.refresh(host)
-        connecting = True
+        # The finished lookup keeps its callback, which must not keep this task.
+        connecting: asyncio.Timeout | None = None
 
         def has_moved() -> bool:
             return bool(tried) and tried != set(self.addresses(host))
 
         def on_looked_up() -> None:
             if connecting and has_moved():
-                deadline.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
+                connecting.reschedule(asyncio.get_running_loop().time() + PATIENCE_S)
 
         try:
             async with asyncio.timeout(None) as deadline:
+                connecting = deadline
                 _call_when_done(lookup, on_looked_up)
                 try:
                     return await super()._create_connection(req, *args, **kwargs)
                 finally:
-                    connecting = False
+                    connecting = None
         except (aiohttp.ClientConnectorError, TimeoutError):
             await _wait_briefly(host, lookup)
             if not (deadline.expired() or has_moved()):

@@ -63,6 +63,7 @@ class Patience:
 
     def __exit__(self, *_: object) -> None:
         self.exhausted = True  # tasks that outlive the request still have it in their context
+        self._notify = None  # it would keep the client's connection alive
         _current.reset(self._token)
 
 

@@ -23,11 +23,12 @@ from api.git.pkt import FLUSH_PKT, pkt
 from api.server import server
 from api.server.connection import Connection
 from api.server.limits import Limits
+from api.ssh import channel
 from api.ssh.channel import Channel
 from node.net.bulk.layer import BulkLayer
 from node.net.bulk.pump_thread import PumpThread
 from node.net.bulk.tls import TlsState
-from node.net.pace import BYTES_MIN
+from node.net.pace import BYTES_MIN, Pace
 from tests.support.cluster.harness import free_port_range
 from tests.support.crawling_link import Link
 from tests.support.in_process.forwarding import forwarding_site
@@ -144,15 +145,17 @@ def connection_objects():
 
 
 @pytest.fixture
-async def site(request, tmp_path, monkeypatch):
+async def site(request, tmp_path, monkeypatch, caplog):
     monkeypatch.setattr(server, "TICK_S", PERIOD_S / 15)
+    # body_timeout_s would also shorten the time for a request.
+    monkeypatch.setattr(channel, "Pace", lambda period_s: Pace(period_s * PERIOD_S / 30))
+    monkeypatch.setattr(channel, "PACE_CHECKS", 300)
     ignore_stalls()
     before = connection_objects()
     async with forwarding_site(
         tmp_path,
         limits=LIMITS,
         tls=request.param == "https",
-        body_timeout_s=PERIOD_S,
         ssh_port=1,
         ssh_host_keys=tmp_path / "ssh.key",
     ) as made:
@@ -171,6 +174,7 @@ async def site(request, tmp_path, monkeypatch):
                 await stack.enter_async_context(ssh_port(made, node))
             yield made
 
+            assert not [line.exc_info[1] for line in caplog.get_records("call") if line.exc_info]
             # The nodes still run, so only what has ended may be gone.
             for context in made.ssh_contexts.values():
                 await context.upstream.close()
@@ -212,10 +216,12 @@ async def test_transfers_survive_their_neighbors_resets_and_the_stop_of_their_no
     kinds = (*DOWNLOADS, Client.upload)
     assert not any((await cross(site, kinds, [Link.reset])).values())
 
-    under_way = asyncio.Barrier(2 * len(kinds))
+    under_way = set()
 
     async def stop(link):
-        await under_way.wait()
+        under_way.add(link)
+        while len(under_way) < 2 * len(kinds):
+            await link.crawl(4 * MINIMUM, 0.1)
         site.stops[site.voter].set()
         site.stops[site.outsider].set()
 
