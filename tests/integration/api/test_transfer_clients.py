@@ -38,7 +38,7 @@ from tests.support.waiting import until
 
 SEED = int(os.environ.get("GITQUORUM_TEST_SEED", "1"))
 CONTENT = random.Random(SEED).randbytes(3 * 1024**2)
-SMALL = CONTENT[:200_000]
+SMALL = CONTENT[:500_000]
 WEB = "ada/web"
 PERIOD_S = 1.5
 MINIMUM = BYTES_MIN / PERIOD_S
