@@ -18,6 +18,7 @@ from node.command.commands import HELP_OPTIONS, RootGroup
 from node.command.help import Command
 from node.command.lazy import resume_collection
 from node.command.local.home import FOLDER, Home
+from node.common.platform import console
 from node.common.text.printable import printable_lines
 
 app = typer.Typer(
@@ -101,6 +102,8 @@ def main(arguments: list[str] | None = None) -> int:
     # If arguments are passed, the process belongs to the caller, so the GC must stay on.
     if arguments is None:
         gc.disable()  # ``resume_collection`` re-enables the GC after the imports
+        console.prepare()
+        arguments = console.arguments()
     try:
         app(arguments, standalone_mode=True)
     except SystemExit as ended:
@@ -119,12 +122,14 @@ def _explained(error: Exception) -> tuple[str, Exit]:
     Imports are deferred for speed."""
     from pydantic import ValidationError
 
+    from node.client import proxy
     from node.client.rest import NodeSilent
     from node.common.text.files import InvalidFile
     from node.ports.errors import NodeError
 
     if isinstance(error, NodeSilent):
-        return str(error), Exit.UNAVAILABLE
+        advice = proxy.advice(error.url) if error.may_need_proxy else ""
+        return f"{error}{advice}", Exit.UNAVAILABLE
     if isinstance(error, ValidationError):
         from node.config import plain
 

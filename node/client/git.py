@@ -2,12 +2,14 @@
 Imports and backups stream it instead (``sending/local.py``)."""
 
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from node.client.errors import CommandError
 
-NO_GIT = "git is not installed; run: apt-get install git"
+_INSTALL = {"win32": "winget install Git.Git", "darwin": "xcode-select --install"}
+NO_GIT = f"git is not installed; run: {_INSTALL.get(sys.platform, 'apt-get install git')}"
 TIMEOUT_S = 10.0
 
 
@@ -27,13 +29,13 @@ def run(
         CommandError: git cannot be started, or has not finished in time.
     """
     try:
-        return subprocess.run(
+        # In text mode, Windows would use a legacy code page, and add carriage returns.
+        done = subprocess.run(
             ["git", *options, command, *arguments],
-            input=given,
+            input=given.encode(errors="surrogateescape"),
             cwd=folder,
             env=environment,
             capture_output=True,
-            text=True,
             timeout=timeout_s,
             check=False,
         )
@@ -43,6 +45,9 @@ def run(
         raise CommandError(f"git cannot be started: {error}") from error
     except subprocess.TimeoutExpired as error:
         raise CommandError(f"git {command} did not finish within {timeout_s:.0f} s") from error
+    stdout = done.stdout.decode(errors="surrogateescape")
+    stderr = done.stderr.decode(errors="replace")
+    return subprocess.CompletedProcess(done.args, done.returncode, stdout, stderr)
 
 
 def settings_environment(

@@ -1,7 +1,7 @@
 """The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and
 ``Connection`` streams any body.
 
-It ignores proxy settings in the environment, and follows no redirect. It uses only the standard
+It uses only a login's proxy (``proxy.py``), and follows no redirect. It uses only the standard
 library, because importing an HTTP package would slow down every short command.
 
 A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that
@@ -12,7 +12,7 @@ secret for each address. Without a wallet, as in tests of an open cluster, no cr
 """
 
 import json
-import select
+import selectors
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -28,11 +28,12 @@ from urllib.parse import quote, urlsplit
 from node.answers.common import Page
 from node.answers.expiries import WARNING_HEADER
 from node.answers.problems import Problem
-from node.client import names, token_warning, trust
+from node.client import names, proxy, token_warning, trust
 from node.client.errors import CommandError, Exit
 from node.client.patient_response import PatientResponse
 from node.client.repeats import Repeats
 from node.client.threads import in_threads
+from node.common.text.hosts import url_host
 from node.net.tls import unverified_context
 from node.protocol.model.reasons import Reason
 
@@ -121,9 +122,15 @@ class NodeSilent(Exception):
     """The node refused the connection or timed out.
     ``sent`` is true if the node may have received the request."""
 
-    def __init__(self, message: str, *, sent: bool) -> None:
+    def __init__(self, message: str, *, sent: bool, url: str = "") -> None:
         super().__init__(message)
         self.sent = sent
+        self.url = url
+
+    @property
+    def may_need_proxy(self) -> bool:
+        """Whether no connection to the node came about."""
+        return bool(self.url) and not self.sent and not self.tls_failed
 
     @property
     def tls_failed(self) -> bool:
@@ -311,9 +318,11 @@ class Connection:
                     http.connect()
             with _network_errors(self._url):
                 # The server may refuse before it has read the body.
-                with suppress(BrokenPipeError, ConnectionResetError):
+                with suppress(ConnectionError):
                     http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
                 response = http.getresponse()
+                if response.status == 407:
+                    raise OSError("it asks for a valid user name and password (HTTP 407)")
             token_warning.note(response.headers.get(WARNING_HEADER))
             with response:
                 yield Response(self._url, response)
@@ -376,30 +385,34 @@ def connection_to(
 
 def _unopened(base_url: str, timeout_s: float, verify: bool | SSLContext) -> HTTPConnection:
     parts = urlsplit(base_url)
-    if parts.scheme == "https":
-        if isinstance(verify, SSLContext):
-            tls = verify
-        elif verify:
-            tls = trust.tls_context(base_url)
-        else:
-            tls = unverified_context()
-        return HTTPSConnection(
-            parts.hostname or "",
-            parts.port or 443,
-            timeout=timeout_s,
-            context=tls,
-            blocksize=BLOCK_BYTES,
-        )
-    return HTTPConnection(
-        parts.hostname or "", parts.port or 80, timeout=timeout_s, blocksize=BLOCK_BYTES
-    )
+    host = parts.hostname or ""
+    via = proxy.proxy_for(base_url)
+    options: dict[str, Any] = {"timeout": timeout_s, "blocksize": BLOCK_BYTES}
+    if parts.scheme != "https":
+        if via:
+            return proxy.ForwardedConnection(via, f"http://{parts.netloc}", **options)
+        return HTTPConnection(host, parts.port or 80, **options)
+
+    port = parts.port or 443
+    tls = _tls_context(base_url, verify)
+    if not via:
+        return HTTPSConnection(host, port, context=tls, **options)
+    connection = HTTPSConnection(via.host, via.port, context=tls, **options)
+    connection.set_tunnel(host, port, {"Host": url_host(host, port), **via.headers})
+    return connection
+
+
+def _tls_context(base_url: str, verify: bool | SSLContext) -> SSLContext:
+    if isinstance(verify, SSLContext):
+        return verify
+    return trust.tls_context(base_url) if verify else unverified_context()
 
 
 def _closed_by_peer(idle: socket) -> bool:
     """An idle connection becomes readable only when the other side closes it."""
-    poll = select.poll()
-    poll.register(idle, select.POLLIN)
-    return bool(poll.poll(0))
+    with selectors.DefaultSelector() as selector:
+        selector.register(idle, selectors.EVENT_READ)
+        return bool(selector.select(0))
 
 
 @contextmanager
@@ -413,7 +426,10 @@ def _network_errors(base_url: str, *, sent: bool = True) -> Iterator[None]:
 
 
 def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
-    return NodeSilent(f"{base_url} does not answer: {_plain(error)}", sent=sent)
+    via = proxy.proxy_for(base_url)
+    route = f" through the proxy {via}" if via else ""
+    message = f"{base_url} does not answer{route}: {_plain(error)}"
+    return NodeSilent(message, sent=sent, url=base_url)
 
 
 def _decode(raw: bytes) -> object:
@@ -503,6 +519,8 @@ def first_alive(urls: Iterable[str], timeout_s: float = PROBE_S, *, local: bool 
                     waiting.append(url)
                 else:
                     reason = str(error)
+    if asked and not local:
+        reason += proxy.advice(*asked)
     raise CommandError(reason, Exit.UNAVAILABLE)
 
 

@@ -1,6 +1,6 @@
-"""Saved logins, in ``~/.config/gitquorum``.
+"""Saved logins, in ``~/.config/gitquorum``, or on Windows in the user's ``AppData/Local``.
 
-logins.json        the URLs of each login; the last one is the default
+logins.json        the URLs and the proxy of each login; the last one is the default
 gitconfig          included by the user's global git configuration
 NAME.credential    user name and token in git's credential format, mode 0600
 NAME.pem           the private CA, if any
@@ -9,13 +9,17 @@ NAME.pem           the private CA, if any
 import json
 import os
 import shlex
-from collections.abc import Sequence
-from dataclasses import dataclass
+import sys
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from hashlib import sha256
 from pathlib import Path
+from typing import Any
 
 from node.client import git
 from node.client.errors import CommandError, Exit
+from node.client.urls import is_loopback
+from node.common.platform.users import config_folder
 from node.common.text.files import read_json, read_text
 from node.storage.files import write_private_text
 
@@ -25,6 +29,8 @@ class Login:
     """A saved login to a cluster, identified by the URLs of one or more of its nodes."""
 
     urls: tuple[str, ...]
+    proxy: str = field(default="", repr=False)
+    """The URL of the proxy, with its password."""
 
     @property
     def credential_file(self) -> Path:
@@ -43,22 +49,31 @@ class Login:
 
 
 def folder() -> Path:
-    return (
-        Path(os.environ.get("XDG_CONFIG_HOME") or os.path.expanduser("~/.config")).absolute()
-        / "gitquorum"
-    )
+    return config_folder()
 
 
 def logins() -> list[Login]:
     file = folder() / "logins.json"
     try:
-        return [Login(tuple(each["urls"])) for each in read_json(file) if each["urls"]]
+        return [_parsed(each) for each in read_json(file) if each["urls"]]
     except OSError:  # a service account's home directory may be missing or belong to another user
         return []
     except (ValueError, KeyError, TypeError) as error:
         raise CommandError(
             f"{file} is damaged; rename it, then run: gitquorum login URL"
         ) from error
+
+
+def _parsed(saved: dict[str, Any]) -> Login:
+    urls = saved["urls"]
+    proxy = saved.get("proxy", "")
+    if not isinstance(urls, list) or not all(isinstance(each, str) for each in (*urls, proxy)):
+        raise TypeError("a URL is not a string")
+    return Login(tuple(urls), proxy)
+
+
+def _saved(login: Login) -> dict[str, Any]:
+    return {"urls": login.urls, "proxy": login.proxy} if login.proxy else {"urls": login.urls}
 
 
 def find(url: str | None = None) -> Login | None:
@@ -93,7 +108,7 @@ def remove(login: Login) -> None:
 def configure_git() -> str:
     """Makes the global git configuration include ``gitconfig`` only while a login exists.
     Returns any error message."""
-    path = str(folder() / "gitconfig")
+    path = (folder() / "gitconfig").as_posix()
     action = (
         ["--replace-all", "include.path", path] if logins() else ["--unset-all", "include.path"]
     )
@@ -109,34 +124,42 @@ def _keep(kept: Sequence[Login]) -> None:
         if all(old.urls[0] != each.urls[0] for each in kept):
             old.credential_file.unlink(missing_ok=True)
             old.ca_file.unlink(missing_ok=True)
-    write_private_text(
-        folder() / "gitconfig",
-        "# Written by gitquorum login.\n" + "".join(map(_git_settings, kept)),
-    )
+    settings = "# Written by gitquorum login.\n" + "".join(map(_git_settings, kept))
+    write_private_text(folder() / "gitconfig", os.fsencode(settings))
     write_private_text(
         folder() / "logins.json",
-        json.dumps([{"urls": each.urls} for each in kept], indent=2) + "\n",
+        json.dumps(list(map(_saved, kept)), indent=2) + "\n",
     )
 
 
 def _git_settings(login: Login) -> str:
     """The empty helper disables the user's other helpers, which could offer an old token or keep
-    this token after a logout."""
-    helper = f'!f() {{ test "$1" != get || cat {shlex.quote(str(login.credential_file))}; }}; f'
-    sections = [
-        f"[credential {_quoted(url)}]\n\thelper =\n\thelper = {_quoted(helper)}\n"
-        for url in login.urls
-    ]
+    this token after a logout. git runs a helper with ``sh``, also on Windows."""
+    file = shlex.quote(login.credential_file.as_posix())
+    helper = f'!f() {{ test "$1" != get || cat {file}; }}; f'
+    lines = []
+    for url in login.urls:
+        lines += [f"[credential {_quoted(url)}]", "\thelper =", f"\thelper = {_quoted(helper)}"]
+        http = [f"\t{name} = {_quoted(value)}" for name, value in _http_settings(login, url)]
+        if http:
+            lines += [f"[http {_quoted(url)}]", *http]
+    return "".join(f"{line}\n" for line in lines)
+
+
+def _http_settings(login: Login, url: str) -> Iterator[tuple[str, str]]:
     if login.ca_file.exists():
-        sections += [
-            f"[http {_quoted(url)}]\n\tsslCAInfo = {_quoted(str(login.ca_file))}\n"
-            for url in login.urls
-        ]
-    return "".join(sections)
+        yield "sslCAInfo", login.ca_file.as_posix()
+        if sys.platform == "win32":  # its own TLS library would ignore that file
+            yield "schannelUseSSLCAInfo", "true"
+    # An empty value turns off the proxy in git's environment.
+    if login.proxy or is_loopback(url):
+        yield "proxy", login.proxy
 
 
 def _quoted(text: str) -> str:
-    return json.dumps(text, ensure_ascii=False)
+    """Returns a value in the syntax of git's configuration."""
+    escaped = text.replace("\\", "\\\\").replace('"', '\\"').replace("\n", "\\n")
+    return f'"{escaped}"'
 
 
 def clean_token(text: str, source: str) -> str:

@@ -4,7 +4,6 @@ subprocesses."""
 import atexit
 import os
 import re
-import shlex
 import ssl
 import tempfile
 from collections.abc import Callable, Iterator
@@ -12,11 +11,11 @@ from contextlib import contextmanager, suppress
 from functools import cache
 from hashlib import sha256
 from pathlib import Path
-from typing import IO
 
 from node.client import store
 from node.client.errors import CommandError, Exit
 from node.common.text.files import decode, read_limited
+from node.common.text.shell import quoted
 from node.net.tls import shared_context
 
 _CERTIFICATE = re.compile(
@@ -67,13 +66,14 @@ def named_file() -> Path | None:
 
 
 @cache
-def _joined(*files: Path) -> IO[bytes]:
-    """git takes only one file. The cache keeps the temporary file until the command ends."""
-    joined = tempfile.NamedTemporaryFile(prefix="gitquorum-ca-")  # noqa: SIM115
-    joined.write(b"\n".join(map(_plain, files)))
-    joined.flush()
-    atexit.register(joined.close)
-    return joined
+def _joined(*files: Path) -> Path:
+    """git takes only one file. It is closed, because on Windows git could not open it otherwise."""
+    content = b"\n".join(map(_plain, files))
+    with tempfile.NamedTemporaryFile(prefix="gitquorum-ca-", delete=False) as joined:
+        path = Path(joined.name)
+        atexit.register(path.unlink, missing_ok=True)
+        joined.write(content)
+    return path
 
 
 def _plain(file: Path) -> bytes:
@@ -91,10 +91,10 @@ def git_settings(url: str) -> list[tuple[str, str]]:
         folder = folder or ssl.get_default_verify_paths().capath
         named = named_file() if file else None
         if file and named:
-            file = Path(_joined(file, named).name)
+            file = _joined(file, named)
     with suppress(OSError):  # git reports a file that it cannot read.
         if file and _plain(file) != file.read_bytes():
-            file = Path(_joined(file).name)
+            file = _joined(file)
     settings = {"sslCAInfo": file, "sslCAPath": folder}
     return [
         (f"http.{url}.{name}", os.path.abspath(path))
@@ -129,8 +129,7 @@ def read_ca(path: Path) -> str:
     # Dropping its trust settings could trust a CA that the file rejects.
     if b"BEGIN TRUSTED CERTIFICATE" in content:
         advice = (
-            "convert the CA's certificate with: "
-            f"openssl x509 -in {shlex.quote(str(path))} -out plain-ca.pem"
+            f"convert the CA's certificate with: openssl x509 -in {quoted(path)} -out plain-ca.pem"
         )
         raise CommandError(
             f"{path} has OpenSSL's trust settings, which are not supported; {advice}", Exit.USAGE

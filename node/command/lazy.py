@@ -14,6 +14,7 @@ from typer.core import TyperGroup
 from typer.main import get_command
 
 from node.command.help import Command, Row, print_help
+from node.command.platforms import Unavailable, runs_here
 
 
 class LazyGroup(TyperGroup):
@@ -23,6 +24,13 @@ class LazyGroup(TyperGroup):
     def __init__(self, **settings: Any) -> None:
         super().__init__(**settings | {"no_args_is_help": True, "rich_markup_mode": "rich"})
         self._entries = self.commands = _Commands(self.commands)
+
+    def get_command(self, ctx: Any, cmd_name: str) -> Any:
+        entry = self._entries.data.get(cmd_name)
+        command = f"{self.name} {cmd_name}" if ctx and ctx.parent else cmd_name
+        if entry is None or isinstance(entry, TyperGroup) or runs_here(command):
+            return super().get_command(ctx, cmd_name)
+        return Unavailable(command, _help_of(entry))
 
     def format_help(self, ctx: Any, formatter: Any) -> None:
         """Lists the commands without importing them."""

@@ -6,15 +6,16 @@ user whenever it changes the folder. That also keeps the files readable for the 
 """
 
 import os
-import pwd
+import sys
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import contextmanager
 from pathlib import Path
 
 from node.client import store
 from node.client.errors import CommandError, Exit
 from node.command.local.home import Cluster, Home, how_to_run
 from node.common.platform.installation import NODE_FOLDER, systemd
+from node.common.platform.users import groups_of, is_root
 
 ROOT_VARIABLE = "GITQUORUM_SYSTEM_ROOT"
 """For tests: a folder that takes the place of ``/``."""
@@ -87,6 +88,8 @@ class LockedOut(Home):
 def choose_home(home: Home, command: str | None, *, named: bool) -> Home:
     """Returns the folder that a command uses.
     ``home`` is the one that was named, or else the current folder's."""
+    if sys.platform != "linux":
+        return home
     machine = MachineNode()
     if named:
         same = os.path.realpath(home.folder) == os.path.realpath(machine.folder)
@@ -109,16 +112,15 @@ def system_path(path: str) -> Path:
 def as_owner_of(folder: Path) -> Iterator[None]:
     """Gives up root's rights for those of the folder's owner, until exit.
     Programs that start meanwhile cannot regain them."""
-    found = folder.stat() if os.geteuid() == 0 and folder.exists() else None
+    found = folder.stat() if is_root() and folder.exists() else None
     if found is None or found.st_uid == 0:
         yield
         return
     users = os.getresuid()
     groups = os.getresgid()
     others = os.getgroups()
-    memberships: list[int] = []
-    with suppress(KeyError):  # systemd gives the service its user's groups, such as ssl-cert
-        memberships = os.getgrouplist(pwd.getpwuid(found.st_uid).pw_name, found.st_gid)
+    # systemd gives the service its user's groups, such as ssl-cert.
+    memberships = groups_of(found.st_uid, found.st_gid)
     try:
         os.setgroups(memberships)
         os.setresgid(found.st_gid, found.st_gid, 0)

@@ -11,7 +11,7 @@ from typing import Annotated, Literal
 
 import typer
 
-from node.client import store, trust
+from node.client import proxy, store, trust
 from node.client.errors import CommandError, Exit
 from node.client.rest import first_alive
 from node.client.urls import node_url
@@ -194,6 +194,7 @@ def cluster_of(context: typer.Context, node: str | None = None, *, partial: bool
         return _local_cluster(chosen)
 
     context.with_resource(trust.trusting(trust.ca_file(url)))
+    context.with_resource(proxy.using(proxy.proxy_for(url)))
     remote = RemoteHome(url, chosen.wallet)
     if not partial and not remote.complete:
         raise CommandError(

@@ -3,6 +3,7 @@ terminal, but only the second should prompt."""
 
 import os
 import re
+import sys
 from itertools import takewhile
 from pathlib import Path
 
@@ -13,6 +14,8 @@ _WRAPPERS = ("sudo", "timeout", "time", "flock", "find", "xargs")
 
 def run_by_script() -> bool:
     """Whether ``make`` or a script has started this command, perhaps through wrappers."""
+    if sys.platform != "linux":
+        return False
     try:
         child = os.getpid()
         parent = os.getppid()

@@ -69,7 +69,7 @@ def files() -> Mapping[str, Path]:
     """Returns the pages, and the files to which they link, by name."""
     top = _IN_A_WHEEL if _IN_A_WHEEL.is_dir() else _PACKAGES
     return {
-        str(path.relative_to(root)): path
+        path.relative_to(root).as_posix(): path
         for root, patterns in ((top, _PATTERNS), (_PACKAGES, _PATTERNS_IN_PACKAGES))
         for pattern in patterns
         for path in sorted(root.glob(pattern))

@@ -1,12 +1,12 @@
 """Replaces key files while a node runs, and detects such replacements."""
 
-import fcntl
 import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+from node.common.platform.locks import try_lock
 from node.crypto.keys import KeyRefused
 
 LOCK_TRIES = 20
@@ -56,8 +56,7 @@ def locked(folder: Path) -> Iterator[None]:
     descriptor = os.open(folder, os.O_RDONLY)
     try:
         for _ in range(LOCK_TRIES):
-            with suppress(BlockingIOError):
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            if try_lock(descriptor):
                 break
             time.sleep(LOCK_PAUSE_S)
         else:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from node.answers.repositories import Repository
-from node.client import trust
+from node.client import proxy, trust
 from node.client.errors import CommandError
 from node.client.repositories import clone_url, format_in, path_of
 from node.client.rest import get
@@ -22,7 +22,8 @@ def remote_of(
     url: str, repository: RepositoryName, headers: Mapping[str, str], *, quiet: bool = False
 ) -> Remote:
     extra = [("http.extraHeader", f"{header}: {value}") for header, value in headers.items()]
-    return Remote(clone_url(url, str(repository)), extra + trust.git_settings(url), quiet=quiet)
+    settings = [*extra, *trust.git_settings(url), *proxy.git_settings(url)]
+    return Remote(clone_url(url, str(repository)), settings, quiet=quiet)
 
 
 def clone(source: Remote, target: Path) -> None:

@@ -11,9 +11,7 @@ A fetch deletes the refs that its source lacks. So a mirror is updated only from
 it was cloned from, whatever name that has now. Nothing is deleted here, except an unfinished clone.
 """
 
-import fcntl
 import os
-import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from itertools import count
@@ -21,8 +19,9 @@ from pathlib import Path
 
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
+from node.common.platform.locks import holding
 from node.protocol.model.names import RepositoryName
-from node.storage.files import fsync
+from node.storage.files import fsync, remove_tree
 
 MARKER = ".gitquorum-mirror"
 IDENTITY = "gitquorum-identity"
@@ -65,7 +64,7 @@ class MirrorFolder:
             return False
 
         unfinished = self._path / MARKER / "clone"
-        shutil.rmtree(unfinished, ignore_errors=True)
+        remove_tree(unfinished)
         clone(unfinished)
         (unfinished / IDENTITY).write_text(f"{identity}\n")
         fsync(unfinished / IDENTITY)
@@ -101,17 +100,9 @@ def opened(path: Path, reporter: Reporter) -> Iterator[MirrorFolder]:
     # The folder will hold private repositories.
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     marker.mkdir(exist_ok=True)
-    descriptor = os.open(marker, os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise CommandError(
-                f"another command is writing {path}; wait until it has finished"
-            ) from error
+    busy = CommandError(f"another command is writing {path}; wait until it has finished")
+    with holding(marker, busy):
         yield MirrorFolder(path, reporter)
-    finally:
-        os.close(descriptor)
 
 
 def _is_vacant(path: Path) -> bool:

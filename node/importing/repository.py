@@ -30,7 +30,7 @@ from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
 from node.access.unfinished import RemainingWork
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
-from node.client import trust
+from node.client import proxy, trust
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter, Silent
 from node.client.repositories import clone_url, format_field, format_in, path_of, repository_name
@@ -415,7 +415,9 @@ class _Import:
             for name, value in authorization(self._url).items()
         ]
         cluster = Remote(
-            clone_url(self._url, self._name), [*headers, *trust.git_settings(self._url)], quiet=True
+            clone_url(self._url, self._name),
+            [*headers, *trust.git_settings(self._url), *proxy.git_settings(self._url)],
+            quiet=True,
         )
         if here and not self._folder.copy.exists():
             self._reporter.progress(f"reading {self._name}, to find out what is new")

@@ -3,7 +3,6 @@ passwords."""
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -15,6 +14,7 @@ from node.client.sending.local import ERROR_BYTES_MAX, LocalRepository
 from node.importing.selection import Selection
 from node.protocol.model.default_branch import choose_default
 from node.protocol.model.ids import RefName
+from node.storage.files import remove_tree
 
 Settings = Sequence[tuple[str, str]]
 
@@ -52,14 +52,14 @@ class Remote:
         """Creates a bare clone with branches, tags and the refs that match ``patterns``.
         It replaces an existing ``copy``."""
         new = copy.with_suffix(".new")
-        shutil.rmtree(new, ignore_errors=True)
+        remove_tree(new)
         others = [f"--config=remote.origin.fetch=+{pattern}:{pattern}" for pattern in patterns]
         # Without --no-local, git would copy a local repository file by file.
         arguments = "--bare", "--no-local", "--template=", *others, "--", self.url, str(new)
         self._repeating("clone", *arguments, options=("-c", "clone.defaultRemoteName=origin"))
         # The URL may contain a password.
         LocalRepository(new).run("config", "--remove-section", "remote.origin")
-        shutil.rmtree(copy, ignore_errors=True)
+        remove_tree(copy)
         new.rename(copy)
 
     def fetch(self, copy: Path, refspecs: Iterable[str]) -> None:
@@ -158,7 +158,7 @@ def download(source: Remote, copy: Path, selection: Selection) -> dict[str, str]
     ):
         source.clone(copy, selection.patterns)
     if (copy / "shallow").exists():
-        shutil.rmtree(copy)
+        remove_tree(copy)
         raise CommandError(
             "the source is a shallow clone; run git fetch --unshallow there, or import its origin"
         )

@@ -6,10 +6,8 @@ again. ``--update`` keeps the folder in the user's cache, so that the next updat
 what is new. Deleting the folder is always safe.
 """
 
-import fcntl
 import hashlib
 import os
-import shutil
 import stat
 import tempfile
 from collections.abc import Iterator
@@ -18,6 +16,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.client.errors import CommandError
+from node.common.platform.locks import holding
+from node.common.platform.users import cache_folder, user_id
+from node.storage.files import remove_tree
 
 
 @dataclass(slots=True)
@@ -41,33 +42,21 @@ def workspace(source: str, name: str, *, lasting: bool) -> Iterator[Workspace]:
     key = hashlib.sha256(os.fsencode(f"{source}\n{name}")).hexdigest()[:16]
     path = _parent(lasting=lasting) / f"{name.replace('/', '-')}-{key}"
     path.mkdir(exist_ok=True)
-    descriptor = os.open(path, os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            raise CommandError(
-                f"another import of {name} is running on this machine; wait until it has finished"
-            ) from error
+    busy = f"another import of {name} is running on this machine; wait until it has finished"
+    with holding(path, CommandError(busy)):
         folder = Workspace(path, keep=lasting)
         try:
             yield folder
         finally:
             if not folder.keep or not any(path.iterdir()):
-                shutil.rmtree(path, ignore_errors=True)
-    finally:
-        os.close(descriptor)
+                remove_tree(path)
 
 
 def _parent(*, lasting: bool) -> Path:
     if lasting:
         with suppress(OSError):  # a service account may have no home folder
-            return _private(
-                Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"))
-                / "gitquorum"
-                / "imports"
-            )
-    return _private(Path(tempfile.gettempdir()) / f"gitquorum-imports-{os.getuid()}")
+            return _private(cache_folder() / "imports")
+    return _private(Path(tempfile.gettempdir()) / f"gitquorum-imports-{user_id() or 0}")
 
 
 def _private(path: Path) -> Path:
@@ -75,7 +64,7 @@ def _private(path: Path) -> Path:
     It checks the owner, because another user could have created the folder in TMPDIR first."""
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = path.lstat()
-    if not stat.S_ISDIR(found.st_mode) or found.st_uid != os.getuid():
+    if not stat.S_ISDIR(found.st_mode) or user_id() not in (None, found.st_uid):
         raise CommandError(
             f"{path} is a link or belongs to another user; remove it, "
             "or set TMPDIR and XDG_CACHE_HOME"

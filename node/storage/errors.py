@@ -2,10 +2,10 @@
 
 import errno
 import os
-import pwd
 import shlex
 from pathlib import Path
 
+from node.common.platform.users import name_of
 from node.ports.errors import (
     DiskFailed,
     DiskFull,
@@ -68,9 +68,9 @@ def permission_denied(path: Path, data_dir: Path | None = None) -> PermissionDen
         return PermissionDenied(
             f"permission denied: {shown}; on the node, run: chmod -R u+rwX {root}"
         )
-    fix = f"chown -R {_user(os.geteuid())} {root}"
+    fix = f"chown -R {name_of(os.geteuid())} {root}"
     return PermissionDenied(
-        f"permission denied: {shown} belongs to {_user(owner)}; on the node, run: {fix}"
+        f"permission denied: {shown} belongs to {name_of(owner)}; on the node, run: {fix}"
     )
 
 
@@ -79,10 +79,3 @@ def _relative(path: Path) -> str:
     For a path outside any repository, returns only the file name."""
     repository = next((each for each in (path, *path.parents) if each.suffix == ".git"), None)
     return str(path.relative_to(repository.parent.parent)) if repository else path.name
-
-
-def _user(uid: int) -> str:
-    try:
-        return pwd.getpwuid(uid).pw_name
-    except KeyError:
-        return str(uid)

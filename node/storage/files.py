@@ -6,8 +6,15 @@ everything is written by ``write_all``, and an incomplete file is never renamed 
 """
 
 import os
+import shutil
+import stat
+import sys
 from contextlib import suppress
 from pathlib import Path
+
+_NO_FOLLOW = getattr(os, "O_NOFOLLOW", 0)  # only Unix
+_BINARY = getattr(os, "O_BINARY", 0)  # only Windows, which otherwise converts line endings
+_REWRITE = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | _NO_FOLLOW | _BINARY
 
 
 def write_all(descriptor: int, content: bytes | bytearray | memoryview) -> None:
@@ -23,8 +30,7 @@ def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: i
     After a crash, ``temporary`` is overwritten by the next attempt or removed at the next start.
     After an error, it is removed immediately.
     """
-    flags = os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW | os.O_CLOEXEC
-    descriptor = os.open(temporary, flags, mode)
+    descriptor = os.open(temporary, _REWRITE, mode)
     try:
         try:
             write_all(descriptor, content)
@@ -40,8 +46,13 @@ def rewrite_all(path: str | Path, temporary: str | Path, content: bytes, mode: i
 def fsync(path: str | Path) -> None:
     """Syncs a file or directory.
     A missing path is skipped, since its parent directory is synced too."""
+    flags = os.O_RDONLY
+    if sys.platform == "win32":  # it syncs only files, and only those that are open for writing
+        if os.path.isdir(path):
+            return
+        flags = os.O_RDWR
     try:
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        descriptor = os.open(path, flags)
     except (FileNotFoundError, NotADirectoryError):
         return
     try:
@@ -53,11 +64,29 @@ def fsync(path: str | Path) -> None:
 def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None:
     """Replaces ``path`` atomically. By default, only the owner can read the file."""
     fresh = path.with_name(path.name + ".new")
-    with os.fdopen(
-        os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_NOFOLLOW, 0o600), "wb"
-    ) as file:
+    with os.fdopen(os.open(fresh, _REWRITE, 0o600), "wb") as file:
         file.write(text.encode() if isinstance(text, str) else text)
         file.flush()
-        os.fchmod(file.fileno(), mode)
+        if sys.platform != "win32":
+            os.fchmod(file.fileno(), mode)
         os.fsync(file.fileno())
     fresh.replace(path)
+
+
+def link_or_copy(target: Path, link: Path) -> None:
+    """Makes a symbolic link. Windows lets few users do that, so the others get a copy."""
+    try:
+        link.symlink_to(target.absolute())
+    except OSError:
+        if sys.platform != "win32":
+            raise
+        shutil.copyfile(target, link)
+
+
+def remove_tree(folder: Path) -> None:
+    """Removes as much of a folder as it can."""
+    if sys.platform == "win32":  # it does not delete read-only files, such as git's packs
+        for path in folder.rglob("*"):
+            with suppress(OSError):
+                path.chmod(stat.S_IWRITE)
+    shutil.rmtree(folder, ignore_errors=True)

@@ -6,10 +6,10 @@ message.
 """
 
 import errno
-import fcntl
 import os
 from pathlib import Path
 
+from node.common.platform.locks import try_lock
 from node.ports.errors import DataDirectoryInUse, StorageError
 
 LOCK_NAME = ".lock"
@@ -39,16 +39,16 @@ class DataDirectoryLock:
         except OSError as error:
             raise StorageError(_unusable(data_dir, error)) from error
         try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError as error:
-            holder = _holder(descriptor)
-            os.close(descriptor)
-            raise DataDirectoryInUse(_in_use(data_dir, holder)) from error
+            is_held = try_lock(descriptor)
         except OSError as error:
             os.close(descriptor)
             raise StorageError(
                 f"data directory {data_dir} cannot be locked: {error.strerror}"
             ) from error
+        if not is_held:
+            holder = _holder(descriptor)
+            os.close(descriptor)
+            raise DataDirectoryInUse(_in_use(data_dir, holder))
         try:
             os.ftruncate(descriptor, 0)
             os.pwrite(descriptor, f"{os.getpid()}\n".encode(), 0)

@@ -21,6 +21,7 @@ from node.backup.stores.encryption import Plain
 from node.backup.stores.store import Entry, Store, Write
 from node.client.disk_map import DiskMap, disk_set, temporary_writes
 from node.client.errors import CommandError
+from node.storage.files import link_or_copy
 
 GENERATIONS_MAX = 10
 CACHE_BYTES_MAX = 256 * 1024**2
@@ -167,7 +168,7 @@ class Files:
             target = self.local(file)
         with temporary_writes():
             if self._plain:
-                link.symlink_to(target.absolute())
+                link_or_copy(target, link)
             else:
                 os.link(target, link)
 

@@ -1,6 +1,5 @@
 """Keeps backups in a directory. A lock on the marker admits one writer, or many readers."""
 
-import fcntl
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -10,6 +9,8 @@ from typing import BinaryIO
 
 from node.backup.stores.store import MARKERS, Entry, Write
 from node.client.errors import CommandError, Exit
+from node.common.platform.locks import holding
+from node.common.platform.users import is_root
 from node.storage.files import fsync
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 
@@ -39,8 +40,7 @@ class DirectoryStore:
     def opened(self, marker: str, *, create: bool, alone: bool) -> Iterator[None]:
         if create:
             self._path.mkdir(0o700, parents=True, exist_ok=True)
-        flags = (os.O_RDWR if alone else os.O_RDONLY) | (os.O_CREAT if create else 0)
-        with self._locked(marker, flags, fcntl.LOCK_EX if alone else fcntl.LOCK_SH):
+        with self._locked(marker, create=create, alone=alone):
             for name in FOLDERS if create else ():
                 (self._path / name).mkdir(0o700, exist_ok=True)
             if alone:
@@ -54,7 +54,8 @@ class DirectoryStore:
                 continue
             with suppress(FileNotFoundError):
                 status = file.lstat()
-                yield Entry(str(file.relative_to(self._path)), status.st_size, status.st_mtime)
+                name = file.relative_to(self._path).as_posix()
+                yield Entry(name, status.st_size, status.st_mtime)
 
     def size(self, name: str) -> int | None:
         try:
@@ -115,27 +116,22 @@ class DirectoryStore:
         """Nothing stays open."""
 
     @contextmanager
-    def _locked(self, marker: str, flags: int, kind: int) -> Iterator[None]:
+    def _locked(self, marker: str, *, create: bool, alone: bool) -> Iterator[None]:
         path = self._path
-        is_foreign_to_root = os.geteuid() == 0 and path.stat().st_uid != 0
+        is_foreign_to_root = is_root() and path.stat().st_uid != 0
         if is_foreign_to_root and any((path / name).is_symlink() for name in (marker, *FOLDERS)):
             raise CommandError(
                 f"{path} belongs to another user and contains a symbolic link, "
                 "so root does not use it"
             )
-        descriptor = os.open(path / marker, flags, 0o600)
-        try:
-            try:
-                fcntl.flock(descriptor, kind | fcntl.LOCK_NB)
-            except BlockingIOError as error:
-                raise CommandError(
-                    f"another gitquorum command is using {path}: "
-                    "try again when that command has finished",
-                    Exit.UNAVAILABLE,
-                ) from error
+        if create:
+            os.close(os.open(path / marker, os.O_RDONLY | os.O_CREAT, 0o600))
+        busy = CommandError(
+            f"another gitquorum command is using {path}: try again when that command has finished",
+            Exit.UNAVAILABLE,
+        )
+        with holding(path / marker, busy, shared=not alone):
             yield
-        finally:
-            os.close(descriptor)
 
 
 def check_suitable(path: Path) -> None:

@@ -3,6 +3,7 @@ The user's settings are ignored, so they cannot change a result."""
 
 import os
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
@@ -84,6 +85,8 @@ class LocalRepository:
             "GIT_NO_REPLACE_OBJECTS": "1",
             "LC_ALL": "C",
         }
+        if sys.platform == "win32":  # the system's libraries need it
+            environment["SYSTEMROOT"] = os.environ.get("SYSTEMROOT", "")
         with tempfile.TemporaryFile() as source, tempfile.TemporaryFile() as errors:
             source.writelines(f"{line}\n".encode(errors="surrogateescape") for line in given)
             source.seek(0)

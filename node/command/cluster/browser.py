@@ -48,7 +48,7 @@ def open_page(
 
 def _has_a_screen() -> bool:
     return sys.stdout.isatty() and (
-        sys.platform == "darwin"
+        sys.platform in ("darwin", "win32")
         or any(map(os.environ.get, ("DISPLAY", "WAYLAND_DISPLAY", "BROWSER")))
     )
 

@@ -2,8 +2,9 @@
 and compares the two.
 
 The repository ``gitquorum/selfcheck`` is kept; each run adds one commit to it. Git runs without the
-user's configuration, credentials and proxies, so any failure lies with the cluster. The secret is
-passed in git's environment, because every user of the machine can see a command line.
+user's configuration, credentials and proxies, except a login's, so any failure lies with the
+cluster. The secret is passed in git's environment, because every user of the machine can see a
+command line.
 """
 
 import os
@@ -16,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from node.answers.access import WhoAmI
-from node.client import git, trust
+from node.client import git, proxy, trust
 from node.client.errors import CommandError, Exit
 from node.client.git import settings_environment
 from node.client.repositories import SELFCHECK_REPOSITORY, clone_url
@@ -153,9 +154,8 @@ def run_git(
     Set ``bare`` if the folder is a bare repository: with ``safe.bareRepository=explicit``, git does
     not discover those."""
     sent = {**authorization(node), **(headers or {})} if node else {}
-    given = [
-        ("http.extraHeader", f"{name}: {value}") for name, value in sent.items()
-    ] + trust.git_settings(node)
+    given = [("http.extraHeader", f"{name}: {value}") for name, value in sent.items()]
+    given += trust.git_settings(node) + proxy.git_settings(node)
     done = git.run(
         *arguments,
         options=("-c", "init.defaultBranch=main", "-c", "gc.auto=0"),

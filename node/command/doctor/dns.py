@@ -8,7 +8,7 @@ from urllib.parse import urlsplit
 
 from node.answers.links import LOOKUP_S_MAX, Link
 from node.checks.check import Check, listed
-from node.client import names
+from node.client import names, proxy
 from node.client.rest import at_once
 from node.command.doctor.statuses import NODES_AT_ONCE
 from node.command.local.home import Cluster
@@ -25,7 +25,8 @@ class _Lookup(NamedTuple):
 
 def names_resolve_here(cluster: Cluster) -> list[Check]:
     """Runs before the nodes are queried, whose timeouts are too short for a slow lookup."""
-    hosts = sorted({_host(node.address) for node in cluster.nodes if node.address})
+    direct = [node for node in cluster.nodes if node.address and not proxy.proxy_for(node.address)]
+    hosts = sorted({_host(node.address) for node in direct})
     return _slow_lookups("this machine", at_once(_look_up, hosts, NODES_AT_ONCE), TIMEOUT_S)
 
 

@@ -4,7 +4,7 @@ The checks run in a thread, so that no wait of theirs can outlast ``LIMIT_S``.
 """
 
 import os
-import shlex
+import sys
 import time
 from collections.abc import Callable
 from dataclasses import asdict, replace
@@ -32,7 +32,6 @@ from node.command.doctor import (
     journals,
     leftovers,
     lfs,
-    machine,
     mirrors,
     network,
     outposts,
@@ -55,16 +54,13 @@ from node.command.observability import containers
 from node.command.options import At, From, cluster_of, home_of
 from node.command.output import Output
 from node.command.remote.cluster import RemoteHome
+from node.common.text.shell import quoted
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
 
 _CHECK_LOGIN = "check the URL and the network, and your login: gitquorum whoami"
 
-_MACHINE: tuple[Callable[[], list[Check]], ...] = (
-    machine.environment,
-    machine.clock_set,
-)
 _CLUSTER: tuple[Callable[[Home, Cluster], list[Check]], ...] = (
     disks.data_dirs,
     settings.configurations,
@@ -87,10 +83,12 @@ _NODES: tuple[Callable[[Statuses], list[Check]], ...] = (
 
 
 def _cluster_or_folder(context: typer.Context, node: At) -> Home:
-    """Without a cluster, doctor still checks this machine."""
+    """Without a cluster, doctor still checks this machine, if it can run nodes."""
     try:
         return cluster_of(context, node, partial=True)
     except NoCluster:
+        if sys.platform != "linux":
+            raise
         return home_of(context)
 
 
@@ -128,10 +126,13 @@ def _check(home: Home, findings: list[Check], *, every: bool) -> None:
     remote = isinstance(home, RemoteHome)
     removed = list[ClusterNode]()
     if not remote:
-        findings += [finding for check in _MACHINE for finding in check()]
-    # Only gitquorum up starts a broker on this machine.
-    if not remote and not home.config.is_file():
-        findings += machine.broker_available()
+        # These checks need Linux, and a client does not.
+        from node.command.doctor import machine
+
+        findings += machine.environment() + machine.clock_set()
+        # Only gitquorum up starts a broker on this machine.
+        if not home.config.is_file():
+            findings += machine.broker_available()
 
     cluster = None
     if remote:
@@ -285,4 +286,4 @@ def _for_folder(home: Home, command: str) -> str:
     default = Path(os.environ.get("GITQUORUM_HOME") or FOLDER)
     if isinstance(home, RemoteHome) or home.folder == default.absolute():
         return command
-    return command.replace("gitquorum ", f"gitquorum -C {shlex.quote(str(home.folder))} ", 1)
+    return command.replace("gitquorum ", f"gitquorum -C {quoted(home.folder)} ", 1)

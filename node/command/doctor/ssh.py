@@ -6,6 +6,7 @@ from urllib.parse import urlsplit
 
 from node.answers.nodes import Ssh
 from node.checks.check import Check
+from node.client.proxy import proxy_for
 from node.client.rest import NodeSilent, at_once, get
 from node.client.urls import is_loopback
 from node.command.doctor.statuses import Statuses
@@ -32,7 +33,8 @@ def _probe(node: ClusterNode) -> Check | None:
     if not url:
         return None
     # e.g. a container port that is published only on loopback.
-    if is_loopback(url) and not is_loopback(node.url):
+    is_private = is_loopback(url) and not is_loopback(node.url)
+    if is_private or proxy_for(node.url):
         return Check("ssh", "note", f"{node.id}: {url} cannot be tested from here")
     problem = asyncio.run(_handshake(url, announced["known_hosts"]))
     if problem:

@@ -29,9 +29,9 @@ The folder may also be a single node's (``/etc/gitquorum`` in a container). It t
 but commands that start or stop processes refuse to run.
 """
 
-import fcntl
 import json
 import os
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -43,8 +43,10 @@ from urllib.parse import urlsplit
 from node.client.errors import CommandError, Exit
 from node.client.urls import node_url
 from node.common.platform.installation import Installation, installation_of, local
+from node.common.platform.locks import try_lock
 from node.common.text.files import InvalidFile, read_json, read_toml
 from node.common.text.hosts import url_host
+from node.common.text.shell import quoted
 from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum"
@@ -256,15 +258,19 @@ class Home:
         # ``isdir`` is also false if the current directory is inaccessible, as after sudo -u.
         if not os.path.isdir(self.folder):
             return
+        if sys.platform == "win32":  # no folder has private permissions there
+            raise CommandError(
+                f"{self.folder} may come from a git clone; run this command in another folder"
+            )
         if self.folder.stat().st_mode & 0o077:
             raise CommandError(
                 f"{self.folder} is not private and may come from a git clone; if you trust it, "
-                f"run: chmod 700 {self.folder}"
+                f"run: chmod 700 {quoted(self.folder)}"
             )
         if self.config.is_file() and not self.exists:
             raise CommandError(
                 f"{self.folder} is the folder of one node; if you trust it, select it with: "
-                f"-C {self.folder}",
+                f"-C {quoted(self.folder)}",
                 Exit.USAGE,
             )
 
@@ -289,7 +295,7 @@ class Home:
             raise CommandError(
                 f"{self.file} is damaged ({error}); correct it or restore a copy. The repositories "
                 "are not affected, and each node still starts with: "
-                f"gitquorum serve --config {self.folder}/NODE/node.toml"
+                f"gitquorum serve --config {quoted(self.folder)}/NODE/node.toml"
             ) from error
 
     def _parse(self, data: dict[str, Any]) -> Cluster:
@@ -406,7 +412,7 @@ class Home:
 
         give_up_at = time.monotonic() + wait_s
         with open(self.folder / "lock", "w") as file:
-            while not _try_lock(file.fileno()):
+            while not try_lock(file.fileno()):
                 if time.monotonic() >= give_up_at:
                     raise CommandError(
                         f"another gitquorum command is running in {self.folder}; try again",
@@ -421,11 +427,3 @@ def _saved_node(node: ClusterNode) -> dict[str, object]:
     if node.region:
         saved["region"] = node.region
     return saved
-
-
-def _try_lock(descriptor: int) -> bool:
-    try:
-        fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-    except BlockingIOError:
-        return False
-    return True

@@ -12,9 +12,11 @@ import sys
 from pathlib import Path
 from typing import Annotated, Any
 
+from node.client import git
 from node.client.errors import CommandError
 from node.client.git import settings_environment
 from node.client.rest import NodeSilent
+from node.client.urls import is_loopback
 from node.command.local import account, git_credentials
 from node.command.local.home import Home
 from node.command.options import From
@@ -34,6 +36,7 @@ def env(
     given = {"GITQUORUM_HOME": str(home.folder)}
     if cluster.account:
         given |= settings_environment(git_credentials.settings(home), os.environ)
+    given |= _without_proxy(cluster.nodes[0].url)
     folder = _folder_of(program)
     path = os.environ.get("PATH", "")
     if str(folder) not in path.split(os.pathsep):
@@ -45,6 +48,23 @@ def env(
             "".join(f"export {name}={shlex.quote(value)}\n" for name, value in given.items())
         )
     return given
+
+
+def _without_proxy(url: str) -> dict[str, str]:
+    """git and curl send even requests for 127.0.0.1 to a proxy, unless ``no_proxy`` lists it."""
+    if not is_loopback(url) or not _has_proxy(url):
+        return {}
+    listed = os.environ.get("no_proxy") or os.environ.get("NO_PROXY") or ""
+    if listed == "*":
+        return {}
+    hosts = dict.fromkeys([*listed.replace(",", " ").split(), "127.0.0.1", "localhost"])
+    return dict.fromkeys(("no_proxy", "NO_PROXY"), ",".join(hosts))
+
+
+def _has_proxy(url: str) -> bool:
+    if any(name.lower() in ("http_proxy", "all_proxy") for name in os.environ):
+        return True
+    return bool(git.run("config", "--get-urlmatch", "http.proxy", url).stdout.strip())
 
 
 def _folder_of(program: Path) -> Path:

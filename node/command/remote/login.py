@@ -19,9 +19,17 @@ import typer
 
 from node.answers.access import WhoAmI
 from node.answers.nodes import Alive, Authorities
-from node.client import store, trust
+from node.client import proxy, store, trust
 from node.client.errors import CommandError, Exit
-from node.client.rest import TIMEOUT_S, authorization, connection_to, not_a_node, request, silence
+from node.client.rest import (
+    TIMEOUT_S,
+    NodeSilent,
+    authorization,
+    connection_to,
+    not_a_node,
+    request,
+    silence,
+)
 from node.client.store import clean_token
 from node.client.urls import is_loopback, node_url
 from node.command.credential_store import TOKEN_VARIABLE
@@ -29,6 +37,7 @@ from node.command.machine_node import MachineNode
 from node.command.options import From, NodeUrl, home_of
 from node.command.output import Output
 from node.common.text.files import decode, read_limited
+from node.common.text.shell import quoted
 from node.net.tls import trusting_only
 
 
@@ -62,6 +71,14 @@ def login(
             help="Fetch the cluster's own CA, and trust it if it has this fingerprint.",
         ),
     ] = None,
+    proxy_url: Annotated[
+        str | None,
+        typer.Option(
+            "--proxy",
+            metavar="URL",
+            help="Reach this cluster through an HTTP proxy, now and in later commands.",
+        ),
+    ] = None,
     plaintext: Annotated[
         bool, typer.Option("--plaintext", help="Allow an http:// URL on another machine.")
     ] = False,
@@ -70,11 +87,13 @@ def login(
     """Sign in to a cluster, for both gitquorum and git.
 
     Prompts for a token, or reads it from standard input or GITQUORUM_TOKEN. Saves it in
-    ~/.config/gitquorum.
+    ~/.config/gitquorum, or on Windows in %LOCALAPPDATA%.
     """
     urls = tuple(dict.fromkeys(map(_server, given)))
+    via = _proxy(urls[0], proxy_url)
     for url in urls:
-        if url.startswith("http:") and not is_loopback(url) and not plaintext:
+        stays_here = is_loopback(url) and (via is None or is_loopback(str(via)))
+        if url.startswith("http:") and not stays_here and not plaintext:
             raise CommandError(
                 f"{url} is not encrypted; use https://, or add --plaintext on a private network",
                 Exit.USAGE,
@@ -82,7 +101,11 @@ def login(
     if ca_file and ca_fingerprint is not None:
         raise CommandError("--ca-file and --ca-fingerprint cannot be used together", Exit.USAGE)
 
-    with _ca_file(urls[0], ca_file, ca_fingerprint) as file, trust.trusting(file):
+    with (
+        _connecting(urls, via),
+        _ca_file(urls[0], ca_file, ca_fingerprint) as file,
+        trust.trusting(file),
+    ):
         ca = trust.read_ca(file) if file else ""
         for url in urls:
             answer = request(url, "GET", "/livez", unknown=True)
@@ -99,8 +122,11 @@ def login(
         for url in urls:
             who = _check_token(url, token)
 
-    store.save(store.Login(urls), who["account"] or "token", token, ca)
+    saved = store.Login(urls, via.with_password if via else "")
+    store.save(saved, who["account"] or "token", token, ca)
     lines = [f"signed in to {', '.join(urls)} as {_describe(who)}"]
+    if via:
+        lines.append(f"commands and git reach it through the proxy {via}")
     problem = store.configure_git()
     if problem:
         output.warning(
@@ -114,6 +140,29 @@ def login(
         output.warning(
             f"the cluster folder {folder} takes precedence here; override it with GITQUORUM_NODE"
         )
+
+
+def _proxy(url: str, given: str | None) -> proxy.Proxy | None:
+    """Without ``--proxy``, a login keeps its proxy. The password may come from the environment,
+    so that it need not be on a command line."""
+    if given is None:
+        return proxy.proxy_for(url)
+    if not given:
+        return None
+    chosen = proxy.Proxy.parse(given)
+    named = proxy.of_system(url)
+    return named if named and str(named) == chosen.with_password else chosen
+
+
+@contextmanager
+def _connecting(urls: tuple[str, ...], via: proxy.Proxy | None) -> Iterator[None]:
+    """Uses the proxy, or advises one if a node cannot be reached."""
+    with proxy.using(via):
+        try:
+            yield
+        except NodeSilent as error:
+            advice = proxy.advice(*urls, always=True) if error.may_need_proxy else ""
+            raise CommandError(f"{error}{advice}", Exit.UNAVAILABLE) from error
 
 
 def _check_token(url: str, token: str) -> WhoAmI:
@@ -155,7 +204,7 @@ def whoami(url: NodeUrl, output: Output) -> None:
     if "name" not in who:
         raise not_a_node(url, answer)
     if not own and not used and who["access"] != "open":
-        raise CommandError(f"not signed in; run: gitquorum login {url}")
+        raise CommandError(f"not signed in; run: gitquorum login {quoted(url)}")
     lines = [f"{_describe(who)} on {url}"]
     if own and used and own != used:
         lines.append("commands run as the operator, because a node's private key is readable here")

@@ -5,7 +5,6 @@ Nothing here reads a file in the node's folder. In particular, the unit comes fr
 not from the copy there.
 """
 
-import fcntl
 import os
 import shlex
 import shutil
@@ -20,6 +19,7 @@ from node.client.errors import CommandError, Exit
 from node.command.deploy.machines import NEEDRESTART, NO_RESTART, PROGRAM, UNIT, UNIT_FILE, UNITS
 from node.command.machine_node import ROOT_VARIABLE, system_path
 from node.common.platform.installation import BACKUP, SERVICE, systemd
+from node.common.platform.locks import holding
 from node.storage.files import fsync, write_private_text
 
 USER = "gitquorum"
@@ -55,17 +55,9 @@ def alone() -> Iterator[None]:
     if not units.is_dir():
         yield
         return
-    descriptor = os.open(units, os.O_RDONLY)
-    try:
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
-        except BlockingIOError:
-            raise CommandError(
-                "another gitquorum setup is running on this machine", Exit.UNAVAILABLE
-            ) from None
+    busy = CommandError("another gitquorum setup is running on this machine", Exit.UNAVAILABLE)
+    with holding(units, busy):
         yield
-    finally:
-        os.close(descriptor)
 
 
 def user_ids() -> tuple[int, int] | None:
