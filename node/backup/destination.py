@@ -1,11 +1,11 @@
 """Says where backups are kept, and how to reach and decrypt them."""
 
 import re
-import shlex
 from dataclasses import dataclass, field
 from pathlib import Path
 
 from node.client.errors import CommandError, Exit
+from node.common.text.shell import command_line
 from node.storage.s3.credential_source import CredentialSource
 
 DEFAULT_REGION = "us-east-1"
@@ -55,7 +55,7 @@ class Destination:
     def quoted(self) -> str:
         """The destination as arguments of a printed command."""
         name = f"./{self.name}" if self.name.startswith("-") else self.name
-        return shlex.join((name, *self.options))
+        return command_line((name, *self.options))
 
     def __str__(self) -> str:
         return self.name

@@ -27,6 +27,7 @@ from nacl.public import SealedBox
 from nacl.signing import SigningKey, VerifyKey
 
 from node.common.text.files import InvalidFile, decode, read_limited
+from node.common.text.shell import quoted
 from node.protocol.model.ids import NodeId
 
 HOOK_KEY_BYTES_MIN = 32
@@ -146,7 +147,7 @@ def read_hook_key(path: Path) -> bytes:
     """
     advice = (
         "copy it from another node; if none has one, make it: (umask 077; "
-        f"openssl rand -hex 32 > {path})"
+        f"openssl rand -hex 32 > {quoted(path)})"
     )
     key = read_secret(path, advice).strip()
     if len(key) < HOOK_KEY_BYTES_MIN:
@@ -168,7 +169,7 @@ def read_secret(path: Path, advice: str) -> bytes:
     except OSError as error:
         raise KeyRefused(f"{path} cannot be read: {error.strerror}") from error
     if mode & 0o077:
-        raise KeyRefused(f"{path} can be read by other users", fix=f"chmod 600 {path}")
+        raise KeyRefused(f"{path} can be read by other users", fix=f"chmod 600 {quoted(path)}")
     return content
 
 

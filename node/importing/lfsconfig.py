@@ -1,13 +1,13 @@
 """Finds committed ``.lfsconfig`` files that name a server.
 Every clone then uses that server for its large files."""
 
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 
 from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.client.wording import counted
+from node.common.text.shell import quoted
 from node.importing.source import shown
 
 KEYS = r"^(lfs\.(url|pushurl)|remote\..*\.lfs(push)?url)$"
@@ -64,8 +64,8 @@ def warnings_about(redirects: Mapping[Redirect, list[str]], clone_url: str) -> l
                 f"{shown(redirect.url)}\n"
                 "  Before you switch that server off, run this on each branch, then commit and "
                 "push:\n"
-                f"    git config --file .lfsconfig --unset-all {shlex.quote(redirect.key)}\n"
+                f"    git config --file .lfsconfig --unset-all {quoted(redirect.key)}\n"
                 "  To check out tags and older commits, a clone also needs:\n"
-                f"    git config lfs.url {shlex.quote(endpoint)}"
+                f"    git config lfs.url {quoted(endpoint)}"
             )
     return found

@@ -1,7 +1,6 @@
 """The result of a restore, which may have read several backups, and the commands that it
 suggests."""
 
-import shlex
 from dataclasses import dataclass, field, replace
 from typing import Any
 
@@ -12,6 +11,7 @@ from node.backup.restore.owners import Owners
 from node.client.errors import CommandError, Exit
 from node.client.restoration import takeover_advice
 from node.client.wording import counted, listed, some
+from node.common.text.shell import command_line
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +51,7 @@ class Order:
             for flag, is_set in (("--trust-names", self.trust_names), ("--accounts", self.accounts))
             if is_set
         ]
-        return f"gitquorum restore {folder.quoted} {shlex.join(words)}"
+        return f"gitquorum restore {folder.quoted} {command_line(words)}"
 
 
 @dataclass(slots=True)

@@ -37,6 +37,7 @@ from node.command.output import Output, table
 from node.command.previews import review
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
+from node.common.text.shell import quoted
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused
 
@@ -105,7 +106,7 @@ def import_(
                 url,
                 portion,
                 failed,
-                check_with=f"gitquorum access import {file}",
+                check_with=f"gitquorum access import {quoted(file)}",
                 wikis=False,
                 basis=basis,
             ),

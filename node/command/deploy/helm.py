@@ -24,6 +24,7 @@ from node.command.local import authority, shared_keys
 from node.command.local.init import check_name
 from node.command.output import Output
 from node.common.text.files import read_text
+from node.common.text.shell import quoted
 from node.config import Member
 from node.crypto.keys import public_text, read_private, write_private
 from node.storage.files import write_private_text
@@ -108,11 +109,11 @@ def init_helm(
             f"replicaCount in {folder.name}/values.json is {count}: raise it to run {needed} pods"
         )
     secret = (
-        f"create secret generic {release}-keys --from-file {folder.name}/keys "
+        f"create secret generic {release}-keys --from-file {quoted(folder.name)}/keys "
         "--dry-run=client -o yaml"
     )
     # Which keeps the image, and what else --set gave.
-    options = f"-f {folder.name}/values.json --reset-then-reuse-values"
+    options = f"-f {quoted(folder.name)}/values.json --reset-then-reuse-values"
     if is_new:
         options += " --set image.repository=YOUR_REGISTRY/gitquorum --wait"
     output.progress(

@@ -6,6 +6,7 @@ from pathlib import Path
 
 from node.checks.check import Check
 from node.command.local.home import Cluster, ClusterNode, Home
+from node.common.text.shell import quoted
 
 FREE_BYTES_MIN = 1024**3
 
@@ -17,11 +18,13 @@ def writable(folder: Path) -> Check:
         there = there.parent
     name = str(folder)
     if not os.access(there, os.W_OK | os.X_OK):
-        return Check("disk", "problem", f"{name} cannot be written", f"sudo chown -R $USER {there}")
+        return Check(
+            "disk", "problem", f"{name} cannot be written", f"sudo chown -R $USER {quoted(there)}"
+        )
     free = shutil.disk_usage(there).free
     if free < FREE_BYTES_MIN:
         return Check(
-            "disk", "problem", f"{name}: only {free // 1024**2} MiB free", f"df -h {there}"
+            "disk", "problem", f"{name}: only {free // 1024**2} MiB free", f"df -h {quoted(there)}"
         )
     return Check("disk", "ok", f"{name}: {free // 1024**3} GiB free")
 

@@ -45,6 +45,7 @@ from node.command.observability.programs import for_prometheus
 from node.command.options import Access, From
 from node.command.output import Output
 from node.common.text.files import read_toml
+from node.common.text.shell import quoted
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
 
@@ -478,8 +479,10 @@ def _program(home: Home) -> str:
     called = Path(sys.argv[0])
     program = "gitquorum"
     if called.name == "gitquorum" and shutil.which("gitquorum") != str(called):
-        program = sys.argv[0]
-    return program if home.folder == Path(FOLDER).absolute() else f"{program} -C {home.folder}"
+        program = quoted(sys.argv[0])
+    return (
+        program if home.folder == Path(FOLDER).absolute() else f"{program} -C {quoted(home.folder)}"
+    )
 
 
 def next_steps(result: dict[str, Any], program: str) -> str:

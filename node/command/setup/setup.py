@@ -40,6 +40,7 @@ from node.command.setup.plan import (
 )
 from node.command.setup.summary import summarize
 from node.command.setup.waiting import wait_for_node
+from node.common.text.shell import quoted
 from node.storage.reset import FORMER
 
 
@@ -264,8 +265,8 @@ def _configured(place: Path, plan: Plan | None, record: Record | None, output: O
             return folder.configure(place, plan, output)
     if place.stat().st_uid != ids[0]:
         raise CommandError(
-            f"{place} does not belong to the node; run: chown -R {service.USER}: {place}, "
-            "then try again"
+            f"{place} does not belong to the node; run: "
+            f"chown -R {service.USER}: {quoted(place)}, then try again"
         )
     with as_owner_of(place):
         if isinstance(plan, Joining) and folder.is_invited_again(place, record, plan):
@@ -296,8 +297,8 @@ def _run(
 
     if other := home.other_login:
         notes.append(
-            f"your login to {other} takes precedence over this node; use -C {home.folder}, or: "
-            "gitquorum logout"
+            f"your login to {other} takes precedence over this node; use "
+            f"-C {quoted(home.folder)}, or: gitquorum logout"
         )
     with as_owner_of(home.folder):
         invited = []

@@ -1,7 +1,6 @@
 """Chooses the name of each repository in the cluster, and records what has happened to the
 repository."""
 
-import shlex
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
@@ -9,6 +8,7 @@ from fnmatch import fnmatchcase
 from typing import Any, Literal
 
 from node.client.errors import Exit
+from node.common.text.shell import quoted
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import Host
 from node.importing.report import Report
@@ -46,9 +46,7 @@ class Move:
     """How much of each kind has no place here. ``None`` means that the source did not tell."""
 
     def refuse(self, reason: str) -> None:
-        command = (
-            f"gitquorum repo import {shlex.quote(self.source)} {self.name.partition('/')[0]}/NAME"
-        )
+        command = f"gitquorum repo import {quoted(self.source)} {self.name.partition('/')[0]}/NAME"
         remedy = (
             f"rename it at the source, or add {self.exclusion} and copy its Git data with: "
             f"{command}"
@@ -68,7 +66,7 @@ class Move:
 
     @property
     def exclusion(self) -> str:
-        return f"--exclude {shlex.quote(self.hosted.path)}"
+        return f"--exclude {quoted(self.hosted.path)}"
 
     def as_json(self) -> dict[str, Any]:
         return {
