@@ -495,23 +495,23 @@ def next_steps(result: dict[str, Any], program: str) -> str:
         f"  git clone {urls[0]}/alice/project.git",
     ]
     if result["account"]:
-        lines.append(f"  {program} key add FILE.pub  for git over SSH")
+        lines.append(f"  {program} key add FILE.pub  # for git over SSH")
     lines += [
-        f"  {program} open              the web UI, in your browser",
-        f"  {program} status            nodes, broker, and versions of repositories",
+        f"  {program} open              # the web UI, in your browser",
+        f"  {program} status            # nodes, broker, and versions of repositories",
     ]
     if len(result["nodes"]) >= 3:
         lines.append(
-            f"  {program} kill {last}       pushes continue without it; restart it with: "
+            f"  {program} kill {last}       # pushes continue without it; restart it with: "
             f"{program} start {last}"
         )
     if "link" in result:
         lines.append(
-            f"  {program} link cut          separate the regions; undo it with: "
+            f"  {program} link cut          # separate the regions; undo it with: "
             f"{program} link restore"
         )
     lines += [
-        f"  {program} down              stop everything; keeps the repositories",
+        f"  {program} down              # stop everything; keeps the repositories",
         f"  {urls[0]}/openapi.json        the REST API",
     ]
     management = result["broker"]["management_url"]

@@ -61,10 +61,10 @@ class _Tunnel(StreamRequestHandler):
                 return
             with upstream:
                 self.wfile.write(b"HTTP/1.1 200 OK\r\n\r\n")
-                _relay(self.connection, upstream)
+                relay(self.connection, upstream)
 
 
-def _relay(client: socket.socket, upstream: socket.socket) -> None:
+def relay(client: socket.socket, upstream: socket.socket) -> None:
     """Returns when either side has closed."""
     other = {client: upstream, upstream: client}
     for each in other:

@@ -173,3 +173,40 @@ def test_a_ca_file_with_trust_settings_is_refused_with_the_command_that_converts
     )
     assert main(["login", node.url, "--ca-file", "ca.pem"]) == Exit.USAGE
     assert "openssl x509 -in ca.pem" in " ".join(capsys.readouterr().err.split())
+
+
+@pytest.fixture
+def blocked(node, monkeypatch):
+    """Returns the addresses that commands have tried. None of them can be reached."""
+    tried = []
+
+    def connect(address, *_):
+        tried.append(address)
+        raise TimeoutError
+
+    monkeypatch.setattr("node.client.names.connect", connect)
+    for name in ("https_proxy", "HTTPS_PROXY", "all_proxy", "ALL_PROXY"):
+        monkeypatch.delenv(name, raising=False)
+    return tried
+
+
+def test_login_advises_a_proxy_if_it_cannot_connect(blocked, login, monkeypatch, capsys):
+    advice = "run: gitquorum login https://git.example.org --proxy "
+    assert login("git.example.org") == Exit.UNAVAILABLE
+    assert capsys.readouterr().err.endswith(f"{advice}http://HOST:PORT\n")
+    monkeypatch.setenv("HTTPS_PROXY", "http://ada:secret@proxy.example.org:3128")
+    assert main(["whoami", "--node", "https://git.example.org"]) == Exit.UNAVAILABLE
+    assert capsys.readouterr().err.endswith(f"{advice}http://proxy.example.org:3128\n")
+    assert set(blocked) == {("git.example.org", 443)}
+
+
+@pytest.mark.parametrize("proxy", ["socks5://a:secret@b", "https://b", "b:port", "http://b/x.pac"])
+def test_login_refuses_a_proxy_that_it_cannot_use(blocked, login, capsys, proxy):
+    assert login("git.example.org", "--proxy", proxy) == Exit.USAGE
+    assert "secret" not in capsys.readouterr().err
+    assert blocked == []
+
+
+def test_a_token_passes_a_remote_proxy_unencrypted_only_on_request(blocked, node, login):
+    assert login(node.url, "--proxy", "proxy.example.org:3128") == Exit.USAGE
+    assert blocked == []
