@@ -1,0 +1,1 @@
+"""The client's commands with Windows' own Python, under Wine."""
