@@ -77,6 +77,7 @@ from node.quorum_loss.recoverer import RecoveryService
 from node.replica.alarms import Alarms
 from node.replica.damage_signs import DamageSigns
 from node.replica.dirty_set import DirtySet
+from node.replica.history import HistoryReader
 from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 from node.replica.replicas import Replicas
@@ -526,6 +527,7 @@ class Replication:
         self.replicas = Replicas(env, storage, cluster, activity)
         self.records = Records(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
+        self.history = HistoryReader(storage.journal, cluster.peers)
         self.old_records = OldRecords(self.replicas, activity.files)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
         self.membership = Membership(
@@ -1023,7 +1025,7 @@ def _client_service(
             locks=locks,
             cleanup=admin.cleanup,
         ),
-        access_log=AccessLogReader(journal, replication.old_records, reads),
+        access_log=AccessLogReader(replication.history, replication.old_records, reads),
         hooks=hooks,
         mirrors=MirrorService(cluster, journal.levels, access, hooks, placement.hooks),
         backups=admin.backups,

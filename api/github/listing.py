@@ -9,7 +9,7 @@ also get a cursor.
 
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from contextlib import aclosing, asynccontextmanager, suppress
+from contextlib import aclosing, asynccontextmanager
 from functools import partial
 from typing import NamedTuple
 
@@ -21,7 +21,6 @@ from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right, right_to_record
 from node.access.terms import Term
 from node.access.visibility import VISIBILITIES
-from node.ports.errors import HistorySkipped
 from node.protocol.model.change import Request
 from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName
@@ -206,9 +205,8 @@ async def _names(
 
 
 async def change_after(req: ApiRequest, name: RepositoryName, version: int) -> Request | None:
-    """Returns the request behind the first change after ``version``, or ``None`` if this node lacks
-    that part of history."""
-    with suppress(HistorySkipped):
-        for entry in await req.service.inspector.history(name, version, 1):
-            return entry.change.requests[0]
+    """Returns the request behind the first change after ``version``, or ``None`` if there is no
+    such change."""
+    for entry in await req.service.inspector.history(name, version, 1):
+        return entry.change.requests[0]
     return None

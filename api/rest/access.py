@@ -343,6 +343,8 @@ class AccessRoutes:
         shown = AccessLog(changes=listed, next=page.next)
         if page.notes:
             shown["notes"] = list(page.notes)
+        if not page.is_complete:
+            shown["incomplete"] = True
         if page.next is None:
             return answer(shown)
         times = {"from": time_text(start), "before": time_text(before)}

@@ -127,7 +127,9 @@ async def find(
     if record is None:
         await _confirm_rights(service.access, by)
         if service.access.state is not judged_by:
-            return await service.outcomes.transaction(txn, by=by, earlier=admin)
+            record = await service.outcomes.transaction(txn, by=by, earlier=admin)
+    if record is None:
+        await service.outcomes.require_searchable()
     return record
 
 

@@ -101,6 +101,9 @@ class AccessLog(TypedDict):
     notes: NotRequired[
         Annotated[list[str], Default([]), "Why changes of the range of time may be missing."]
     ]
+    incomplete: NotRequired[
+        Annotated[bool, Default(False), "True if records of this page are lost or unreadable."]
+    ]
 
 
 @example(CHANGE)

@@ -25,13 +25,11 @@ from node.access.rules import Credential
 from node.access.state import AccessState
 from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
 from node.access.tokens import Token
-from node.config import Config
-from node.outposts.ref_history import PAGE_MAX, Admission, history_page
-from node.peers.peers import Peers
-from node.ports.journal import Journal
+from node.outposts.ref_history import Admission
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
+from node.replica.history import HistoryReader
 from node.replica.old_records import OldRecords
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
@@ -51,17 +49,13 @@ class _RecordLost(Exception):
 class Credentials:
     def __init__(
         self,
-        config: Config,
-        journal: Journal,
-        peers: Peers,
+        history: HistoryReader,
         replicas: Replicas,
         old_records: OldRecords,
         access: Access,
         home: RepoId,
     ) -> None:
-        self._config = config
-        self._journal = journal
-        self._peers = peers
+        self._history = history
         self._replicas = replicas
         self._old_records = old_records
         self._access = access
@@ -114,20 +108,12 @@ class Credentials:
         """Yields each change made to a record after the push was admitted, oldest first.
         Tracks the record across renames."""
         register = (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
-        since = admission.access_version or await self._version_at(register, admission.at_ms)
-        last = register.position.version
-        while since < last:
-            limit = min(PAGE_MAX, last - since)
-            entries = await history_page(
-                self._config, self._journal, self._peers, register, since, limit
-            )
-            since += len(entries)
-            requests = (
-                (entry.change.position.version, request)
-                for entry in entries
-                for request in entry.change.requests
-            )
-            for version, request in requests:
+        since = admission.access_version
+        if not since:  # below cluster level 3, pushes do not record this version
+            since = await self._history.version_before(register, admission.at_ms + 1)
+        versions = range(since + 1, register.position.version + 1)
+        async with aclosing(self._requests(register, versions)) as requests:
+            async for version, request in requests:
                 update = next((each for each in request.updates if each.ref == tag), None)
                 if update is None:
                     continue
@@ -147,21 +133,13 @@ class Credentials:
                 yield _RecordChange(before, after, at, request.actor)
                 tag = moved.ref
 
-    async def _version_at(self, register: Register, at_ms: int) -> int:
-        """Returns the version of the access records at ``at_ms``.
-        Below cluster level 3, pushes do not record this version."""
-        low = 0
-        high = register.position.version
-        while low < high:
-            middle = (low + high + 1) // 2
-            (entry, *_) = await history_page(
-                self._config, self._journal, self._peers, register, middle - 1, 1
-            )
-            if entry.change.requests[0].at_ms <= at_ms:
-                low = middle
-            else:
-                high = middle - 1
-        return low
+    async def _requests(
+        self, register: Register, versions: range
+    ) -> AsyncGenerator[tuple[int, Request], None]:
+        async with aclosing(self._history.forward(register, versions)) as entries:
+            async for entry in entries:
+                for request in entry.change.requests:
+                    yield entry.change.position.version, request
 
     async def _read(
         self, register: Register, version: int, tag: RefName, oid: Oid, touched: Touched

@@ -9,23 +9,19 @@ import asyncio
 from contextlib import aclosing
 
 from node.access.records import SYSTEM
-from node.config import Config
 from node.outposts.carrier import Carrier
 from node.outposts.ref_history import requests_of
-from node.peers.peers import Peers
-from node.ports.journal import Journal
 from node.protocol.model.lfs import ListedFile
 from node.protocol.model.register import Register
+from node.replica.history import HistoryReader
 
 
 class FileSync:
     """Copies one outpost's large files.
     The file lists of the outpost and home are compared only after one of them changes."""
 
-    def __init__(self, config: Config, journal: Journal, peers: Peers, carrier: Carrier) -> None:
-        self._config = config
-        self._journal = journal
-        self._peers = peers
+    def __init__(self, history: HistoryReader, carrier: Carrier) -> None:
+        self._history = history
         self._carrier = carrier
         self._followed = (0, 0)
         self._sent = (0, 0)
@@ -51,9 +47,7 @@ class FileSync:
 
     async def _is_from_client(self, outpost: Register, listed: ListedFile) -> bool:
         version = listed.version
-        requests = requests_of(
-            self._config, self._journal, self._peers, outpost, last=version, since=version - 1
-        )
+        requests = requests_of(self._history, outpost, last=version, since=version - 1)
         async with aclosing(requests):
             from_clients = [request async for request in requests if request.actor != SYSTEM]
         return any(request.lfs and listed.file in request.lfs.adds for request in from_clients)

@@ -43,6 +43,7 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import EMPTY, RefTable
 from node.protocol.model.register import Register
 from node.protocol.reports import OutpostReport
+from node.replica.history import HistoryReader
 from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
@@ -99,9 +100,10 @@ class Reconciler:
         """The last receipt that was read or written."""
         self._unsent = DifferingRefs(tables=1)
         self._unequal = DifferingRefs(tables=2)
-        self._moves = Moves(env.config, storage.journal, cluster.peers)
+        self._history = HistoryReader(storage.journal, cluster.peers)
+        self._moves = Moves(self._history)
         self._credentials = self._credentials_for_home()
-        self._files = FileSync(env.config, storage.journal, cluster.peers, parts.carrier)
+        self._files = FileSync(self._history, parts.carrier)
         self._verdicts = Verdicts(storage.store, parts.carrier)
         self._page = PAGE
         self._failed: set[tuple[str, ...]] = set()
@@ -116,9 +118,7 @@ class Reconciler:
 
     def _credentials_for_home(self) -> Credentials:
         return Credentials(
-            config=self._env.config,
-            journal=self._storage.journal,
-            peers=self._cluster.peers,
+            history=self._history,
             replicas=self._parts.replicas,
             old_records=self._parts.old_records,
             access=self._parts.access,
@@ -346,9 +346,7 @@ class Reconciler:
             for ref in refs
             if compare(ends.values(ref), self._verdicts.contains) is Verdict.CONFLICT
         ]
-        pushes = await last_pushes(
-            self._env.config, self._storage.journal, self._cluster.peers, ends.home, conflicts
-        )
+        pushes = await last_pushes(self._history, ends.home, conflicts)
         times = {ref: at_ms for ref, (at_ms, _) in pushes.items()}
         for oid in {oid for _, oid in pushes.values() if oid}:
             for receipt in (await self._receipts(ends.home, {oid})).values():

@@ -1,26 +1,17 @@
 """Finds who moved a ref and when, by reading history in pages, newest first.
 Functions raise ``NodeError``."""
 
-import asyncio
 from collections.abc import AsyncGenerator, Collection, Mapping
-from contextlib import aclosing, suppress
+from contextlib import aclosing
 from typing import NamedTuple
 
 from node.access.records import SYSTEM
-from node.config import Config
-from node.peers.peers import Peers
-from node.ports.errors import HistorySkipped, ReadUnavailable, TransportError
-from node.ports.journal import Journal
-from node.protocol.messages import History, HistoryEntry
+from node.ports.errors import ReadUnavailable
 from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.outpost_refs import common_ref, is_receipt
 from node.protocol.model.register import Register
-
-PAGE_MIN = 4
-"""Page sizes start small, because most searches end within the last few changes."""
-PAGE_MAX = 128
-QUERY_TIMEOUT_S = 10.0
+from node.replica.history import HistoryReader
 
 
 class Admission(NamedTuple):
@@ -52,10 +43,8 @@ class Moves:
     """Finds the moves of one outpost's refs.
     It caches its last result, so each change is read once."""
 
-    def __init__(self, config: Config, journal: Journal, peers: Peers) -> None:
-        self._config = config
-        self._journal = journal
-        self._peers = peers
+    def __init__(self, history: HistoryReader) -> None:
+        self._history = history
         self._known: dict[RefName, Move] = {}
         self._version = 0
 
@@ -92,7 +81,7 @@ class Moves:
     ) -> None:
         if not wanted:
             return
-        requests = requests_of(self._config, self._journal, self._peers, outpost, last, since)
+        requests = requests_of(self._history, outpost, last, since)
         async with aclosing(requests):
             async for request in requests:
                 if request.actor == SYSTEM:
@@ -128,7 +117,7 @@ def _joined(later: Move | None, earlier: Move) -> Move:
 
 
 async def last_pushes(
-    config: Config, journal: Journal, peers: Peers, home: Register, refs: Collection[RefName]
+    history: HistoryReader, home: Register, refs: Collection[RefName]
 ) -> Mapping[RefName, tuple[int, Oid | None]]:
     """Returns when each ref last moved at home, and the receipt if an outpost sent the move."""
     found: dict[RefName, tuple[int, Oid | None]] = dict.fromkeys(refs, (0, None))
@@ -137,7 +126,7 @@ async def last_pushes(
         return found
 
     last = home.position.version
-    requests = requests_of(config, journal, peers, home, last, since=home.deleted_at_version)
+    requests = requests_of(history, home, last, since=home.deleted_at_version)
     async with aclosing(requests):
         async for request in requests:
             changed = (update.ref for update in request.updates if update.old != update.new)
@@ -153,40 +142,11 @@ async def last_pushes(
 
 
 async def requests_of(
-    config: Config, journal: Journal, peers: Peers, register: Register, last: int, since: int
+    history: HistoryReader, register: Register, last: int, since: int
 ) -> AsyncGenerator[Request, None]:
     """Yields the requests in history, newest first, from version ``last`` down to version
     ``since + 1``."""
-    size = PAGE_MIN
-    while last > since:
-        first = max(since, last - size)
-        entries = list[HistoryEntry]()
-        while first + len(entries) < last:
-            reached = first + len(entries)
-            entries += await history_page(config, journal, peers, register, reached, last - reached)
-        for entry in reversed(entries):
+    async with aclosing(history.backward(register, range(since + 1, last + 1))) as entries:
+        async for entry in entries:
             for request in reversed(entry.change.requests):
                 yield request
-        last = first
-        size = min(2 * size, PAGE_MAX)
-        await asyncio.sleep(0)
-
-
-async def history_page(
-    config: Config, journal: Journal, peers: Peers, register: Register, since: int, limit: int
-) -> tuple[HistoryEntry, ...]:
-    """Returns a non-empty page of history.
-    Queries a voter if this node skipped that page when it loaded a snapshot."""
-    with suppress(HistorySkipped):
-        entries = await journal.history(register.repository, since, limit)
-        if entries:
-            return entries
-    question = History(register.repository, since, limit, with_packs=False)
-    for voter in set(register.voters.others(config.me)) - peers.silent:
-        with suppress(TransportError):
-            entries = (await peers.request(voter, question, timeout_s=QUERY_TIMEOUT_S)).entries
-            if entries and entries[0].change.base.version == since:
-                return entries[:limit]
-    raise ReadUnavailable(
-        f"no reachable node has the history of {register.repository} after version {since}"
-    )

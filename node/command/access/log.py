@@ -4,6 +4,7 @@ It prints one line for each changed setting, while the pages arrive."""
 import json
 import sys
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
 from datetime import datetime
 from itertools import islice
 from textwrap import indent
@@ -40,7 +41,8 @@ def show(
         datetime | None, typer.Option(help="Only changes before this time (UTC).")
     ] = None,
 ) -> None:
-    """Show the history of permission changes for everything you administer."""
+    """Show the history of permission changes for everything you administer.
+    Exits with 1 if some of its records are lost."""
     if since and until and since >= until:
         raise CommandError("--since must be earlier than --until", Exit.USAGE)
     wanted = {
@@ -49,25 +51,41 @@ def show(
         "before": until and f"{until.isoformat()}Z",
     }
     query = urlencode({name: value for name, value in wanted.items() if value})
-    changes = _changes(url, f"/access/log?{query}".removesuffix("?"), output)
+    changes = _Changes(url, f"/access/log?{query}".removesuffix("?"), output)
     if output.as_json:
         _print_json(changes)
     else:
         _print_table(changes, output)
+    if changes.is_incomplete:
+        raise CommandError(
+            "the log is incomplete: choose another time with --since or --until, "
+            "or see: gitquorum manual reference/access#lost-records"
+        )
 
 
-def _changes(url: str, path: str | None, output: Output) -> Iterator[AccessChange]:
-    told: list[str] = []
-    while path is not None:
-        answer = get(url, path)
-        page = answer.require("cannot read the access log", AccessLog)
-        notes = page.get("notes", [])
-        for note in notes:
-            if note not in told:
-                output.warning(note)
-        told = notes
-        yield from page["changes"]
-        path = next_page(answer.link)
+@dataclass(slots=True)
+class _Changes:
+    """Iterates over the changes of all pages, and prints their notes."""
+
+    url: str
+    first_path: str
+    output: Output
+    is_incomplete: bool = False
+
+    def __iter__(self) -> Iterator[AccessChange]:
+        told: list[str] = []
+        path: str | None = self.first_path
+        while path is not None:
+            answer = get(self.url, path)
+            page = answer.require("cannot read the access log", AccessLog)
+            notes = page.get("notes", [])
+            for note in notes:
+                if note not in told:
+                    self.output.warning(note)
+            told = notes
+            self.is_incomplete |= page.get("incomplete", False)
+            yield from page["changes"]
+            path = next_page(answer.link)
 
 
 def _print_json(changes: Iterable[AccessChange]) -> None:

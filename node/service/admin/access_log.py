@@ -3,21 +3,19 @@ changed records."""
 
 import asyncio
 from collections.abc import Iterable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import pairwise
-from math import isinf
 
 from node.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.access.records import ACCESS_REPOSITORY
 from node.common.bounded_dict import BoundedDict
 from node.common.period import ALWAYS, Period, latest_ms, union, with_neighbors
 from node.ports.errors import HistorySkipped, RepositoryAbsent
-from node.ports.journal import Journal
-from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
+from node.replica.history import HistoryReader, Search
 from node.replica.old_records import OldRecords
 from node.service.read.reads import ReadConsistency, Reads
 
@@ -27,13 +25,7 @@ Each update needs two records of up to 48 KiB."""
 VERSIONS_PER_PAGE = 128
 INLINE_BYTES_MAX = 256 * 1024
 """If a page's records are larger than this in total, they are decoded in a thread."""
-INDEX_PAGES_MAX = 100
-"""How many pages of the index of transactions are searched for one period."""
 SEARCHES_MAX = 32
-LONG_PERIOD = (
-    "only 5 million requests were searched for changes that a wrong clock has put out of order; "
-    "to be sure of all changes, ask for a shorter range, or for none"
-)
 LOST_RECORDS = "some old access records are lost or unreadable, so this log may be incomplete"
 
 
@@ -46,26 +38,17 @@ class AccessLogPage:
     """The version at which the next page continues, or ``None`` if this is the last page."""
     notes: Sequence[str] = ()
     """Why changes of the requested period may be missing."""
-
-
-@dataclass(frozen=True, slots=True)
-class _Search:
-    """The versions of a period, among those up to ``version``."""
-
-    version: int
-    spans: Sequence[range]
-    notes: Sequence[str]
+    is_complete: bool = True
+    """False if some of the page's records are lost or unreadable."""
 
 
 class AccessLogReader:
-    def __init__(self, journal: Journal, old_records: OldRecords, reads: Reads) -> None:
-        self._journal = journal
+    def __init__(self, history: HistoryReader, old_records: OldRecords, reads: Reads) -> None:
+        self._history = history
         self._old_records = old_records
         self._reads = reads
-        self._searches = BoundedDict[Period, _Search](SEARCHES_MAX)
+        self._searches = BoundedDict[Period, Search](SEARCHES_MAX)
         """The searches of first pages, which the following pages reuse."""
-        self._searching = asyncio.Lock()
-        """Leaves the journal's other reader threads to the rest of the node."""
 
     async def page(
         self,
@@ -93,27 +76,24 @@ class AccessLogReader:
         if span is None:
             return AccessLogPage((), None, notes)
         since = max(since, span.start - 1)
-        limit = min(limit, span[-1] - since)
+        versions = range(since + 1, span.stop)[:limit]
         changes = []
         updates = 0
-        for entry in await self._journal.history(ACCESS_REPOSITORY.key, since, limit):
+        for entry in await self._history.page(register.repository, register.voters, versions):
             if updates >= UPDATES_PER_PAGE:
                 break
             changes.append(entry.change)
             updates += sum(1 for _ in updates_of(entry.change))
-        last = changes[-1].position.version if changes else register.position.version
+        last = changes[-1].position.version
         records = await self._of_period(register, changes, period, client)
-        return AccessLogPage(
-            records,
-            last if last < spans[-1][-1] else None,
-            (*notes, *_loss_notes(records), *await self._clock_warnings(changes, span, period)),
-        )
+        warnings = await self._clock_warnings(register, changes, span, period)
+        return _page(records, last if last < spans[-1][-1] else None, [*notes, *warnings])
 
     async def backward(
         self, register: Register, until: int, period: Period = ALWAYS, *, client: str
     ) -> AccessLogPage:
-        """Like ``page``, but returns the last changes up to version ``until``, which must be in
-        this node's history. The page's ``next`` is the ``until`` of the page before it.
+        """Like ``page``, but returns the last changes up to version ``until``.
+        The page's ``next`` is the ``until`` of the page before it.
 
         Raises:
             HistorySkipped, ReadUnavailable, Busy.
@@ -122,48 +102,28 @@ class AccessLogReader:
         span = next((each for each in reversed(spans) if each.start <= until), None)
         if span is None:
             return AccessLogPage((), None, notes)
-        until = min(until, span[-1])
-        skipped = await self._journal.skipped(ACCESS_REPOSITORY.key)
-        since = max(
-            until - VERSIONS_PER_PAGE,
-            span.start - 1,
-            skipped[-1] if skipped and skipped[-1] < until else 0,
-        )
-        entries: Sequence[HistoryEntry] = ()
-        while since < until:  # the journal stops early if the changes are large
-            entries = await self._journal.history(ACCESS_REPOSITORY.key, since, until - since)
-            since = entries[-1].change.position.version if entries else until
+        versions = range(span.start, min(until + 1, span.stop))[-VERSIONS_PER_PAGE:]
+        changes = await self._last_changes(register, versions)
+        earlier = changes[0].base.version
+        records = await self._of_period(register, changes, period, client)
+        warnings = await self._clock_warnings(register, changes, span, period)
+        return _page(records, earlier if earlier >= spans[0].start else None, [*notes, *warnings])
+
+    async def _last_changes(self, register: Register, versions: range) -> list[Change]:
+        """Returns at least one change, oldest first. A gap ends this page, and fails the next."""
         changes = list[Change]()
         updates = 0
-        for entry in reversed(entries):
-            if updates >= UPDATES_PER_PAGE:
-                break
-            changes.insert(0, entry.change)
-            updates += sum(1 for _ in updates_of(entry.change))
-        earlier = changes[0].base.version if changes else 0
-        records = await self._of_period(register, changes, period, client)
-        return AccessLogPage(
-            records,
-            earlier if earlier >= spans[0].start else None,
-            (*notes, *_loss_notes(records), *await self._clock_warnings(changes, span, period)),
-        )
-
-    async def version_before(self, register: Register, at_ms: float) -> int:
-        """Returns the last version that was written before this time, by bisection. Different
-        nodes' clocks time the changes, so the result is only as exact as those clocks agree. A
-        skipped version counts as earlier."""
-        low = register.deleted_at_version
-        high = register.position.version
-        if isinf(at_ms):
-            return high if at_ms > 0 else low
-        while low < high:
-            middle = (low + high + 1) // 2
-            is_earlier = True
-            with suppress(HistorySkipped):
-                entries = await self._journal.history(ACCESS_REPOSITORY.key, middle - 1, 1)
-                is_earlier = any(entry.change.requests[0].at_ms < at_ms for entry in entries)
-            low, high = (middle, high) if is_earlier else (low, middle - 1)
-        return low
+        try:
+            async with aclosing(self._history.backward(register, versions, len(versions))) as found:
+                async for entry in found:
+                    changes.insert(0, entry.change)
+                    updates += sum(1 for _ in updates_of(entry.change))
+                    if updates >= UPDATES_PER_PAGE:
+                        break
+        except HistorySkipped:
+            if not changes:
+                raise
+        return changes
 
     async def _spans(
         self, register: Register, period: Period, *, anew: bool
@@ -175,39 +135,23 @@ class AccessLogReader:
             return union([versions]), ()
         search = self._searches.get(period)
         if anew or search is None:
-            search = await self._search(register, period)
-            self._searches[period] = search
+            search = await self._history.search(register, period)
+            self._searches.pop(period, None)
+            if search.is_final:
+                self._searches[period] = search
         newer = union([range(search.version + 1, versions.stop)])
         return with_neighbors([*search.spans, *newer], versions), search.notes
 
-    async def _search(self, register: Register, period: Period) -> _Search:
-        """Combines the two searches of ``period.py``."""
-        first = await self.version_before(register, period.since_ms)
-        last = await self.version_before(register, period.until_ms)
-        after, before = period.txn_bounds
-        indexed: list[range] = []
-        notes = []
-        for _ in range(INDEX_PAGES_MAX):
-            async with self._searching:
-                page = await self._journal.dated(ACCESS_REPOSITORY.key, after, before)
-            indexed = union([*indexed, *(span for _, span in page.spans)])
-            if page.next is None:
-                break
-            after = page.next
-        else:
-            notes.append(LONG_PERIOD)
-        return _Search(register.position.version, [range(first + 1, last + 1), *indexed], notes)
-
     async def _clock_warnings(
-        self, changes: Sequence[Change], span: range, period: Period
+        self, register: Register, changes: Sequence[Change], span: range, period: Period
     ) -> list[str]:
-        if period == ALWAYS or not changes:
+        if period == ALWAYS:
             return []
         base = changes[0].base.version
         if base in span:
-            with suppress(HistorySkipped):
-                entries = await self._journal.history(ACCESS_REPOSITORY.key, base - 1, 1)
-                changes = [*(entry.change for entry in entries), *changes]
+            with suppress(HistorySkipped):  # the page with that version fails
+                entry = await self._history.at(register, base)
+                changes = [entry.change, *changes]
         warnings = (period.clock_warning(latest_ms(one), other) for one, other in pairwise(changes))
         return list(filter(None, warnings))
 
@@ -229,10 +173,13 @@ class AccessLogReader:
         )
 
 
-def _loss_notes(records: Iterable[RecordChange]) -> list[str]:
-    """The note names no record, because every reader sees it."""
-    is_incomplete = any(each.problem or each.repository_id == "" for each in records)
-    return [LOST_RECORDS] if is_incomplete else []
+def _page(
+    records: Sequence[RecordChange], following: int | None, notes: Sequence[str]
+) -> AccessLogPage:
+    """The note on lost records names none of them, because every reader sees it."""
+    if any(each.problem or each.repository_id == "" for each in records):
+        return AccessLogPage(records, following, (*notes, LOST_RECORDS), is_complete=False)
+    return AccessLogPage(records, following, tuple(notes))
 
 
 def _decoded(changes: Iterable[Change], blobs: Mapping[Oid, bytes]) -> tuple[RecordChange, ...]:

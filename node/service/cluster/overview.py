@@ -7,6 +7,7 @@ The push path only records ids and times, on the node that received the push
 
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import aclosing
 from dataclasses import dataclass, replace
 from functools import cache
 from statistics import median
@@ -23,6 +24,7 @@ from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind, Ref
 from node.protocol.model.ids import Digest, NodeId, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import metadata_written, shown_count, shown_updates
 from node.protocol.model.quorum import VoterSet
+from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment, NodeActivity
 from node.replica.replicas import Replicas
 from node.replica.transactions.lookup import Records
@@ -114,6 +116,7 @@ class NodeOverview:
     ) -> None:
         self._env = env
         self._journal = journal
+        self._history = HistoryReader(journal, cluster.peers)
         self._cluster = cluster
         self._activity = activity
         self._replicas = replicas
@@ -175,18 +178,15 @@ class NodeOverview:
     async def _deciders(self, change: Change, digest: Digest) -> VoterSet | None:
         """Returns the voter set that decided a change.
         If a handover followed, returns the set before that handover (P12)."""
-        present = (await self._replicas.get(change.repository)).voters
-        since = change.base.version
+        register = (await self._replicas.get(change.repository)).register
+        present = register.voters
         if present.digest == digest or not present.number:
             return present
-        while since < change.base.version + CHANGES_MAX:
-            page = await self._journal.history(change.repository, since, KEPT_MAX)
-            if not page:
-                break
-            for entry in page:
+        versions = range(change.position.version, register.position.version + 1)
+        async with aclosing(self._history.forward(register, versions[:CHANGES_MAX])) as entries:
+            async for entry in entries:
                 if entry.change.kind is ChangeKind.HANDOVER:
                     return entry.change.voters_before(present)
-            since += len(page)
         return None
 
     async def activity(
@@ -237,12 +237,14 @@ class NodeOverview:
 
     async def _read(self, row: Committed) -> list[Push]:
         entries = await self._journal.history(row.repository, row.version - 1, 1)
-        self._kept[row] = pushes = [
+        pushes = [
             Push.of(row.name, each.change, request)
             for each in entries
             for request in each.change.requests
             if each.change.kind not in MAINTENANCE | LFS
         ]
+        if entries:  # otherwise the copy has just left this node, and it may return
+            self._kept[row] = pushes
         return pushes
 
     async def _refused(

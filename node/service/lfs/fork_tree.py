@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from itertools import islice
 
-from node.ports.errors import HistorySkipped, NodeError
+from node.ports.errors import NodeError
 from node.ports.journal import Journal
 from node.protocol.model.ids import RepoId
 
@@ -28,7 +28,7 @@ class ForkTree:
         self._parents: dict[RepoId, RepoId] = {}
         self._forks: dict[RepoId, set[RepoId]] = {}
         self._skipped: dict[RepoId, None] = {}
-        """The repositories whose first change is not downloaded yet (K10), in retry order."""
+        """The repositories whose first change is damaged or not downloaded yet, in retry order."""
         self._incarnation = self._sequence = 0
         self._updating = asyncio.Lock()
 
@@ -75,8 +75,8 @@ class ForkTree:
                         repository, register.deleted_at_version, 1
                     ):
                         parent = entry.change.requests[0].parent
-        except NodeError as error:  # one damaged repository must not hide the others
-            skipped = isinstance(error, HistorySkipped)
+        except NodeError:  # one damaged repository must not hide the others
+            skipped = True
         self._set_parent(repository, RepoId(parent))
         self._skipped.pop(repository, None)
         if skipped:

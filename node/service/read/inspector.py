@@ -6,11 +6,11 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from node.config import Config
-from node.ports.errors import HistorySkipped, ReadUnavailable, TransportError
-from node.protocol.messages import History, HistoryEntry, Query, Status
+from node.ports.errors import TransportError
+from node.protocol.messages import HistoryEntry, Query, Status
 from node.protocol.model.ids import NodeId, Position, RepoId
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.quorum import VoterSet
+from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Storage
 from node.replica.replicas import Replicas
 from node.service.read.reads import Reads
@@ -43,6 +43,7 @@ class Inspector:
         self._cluster = cluster
         self._replicas = replicas
         self._reads = reads
+        self._history = HistoryReader(storage.journal, cluster.peers)
 
     async def replicas(self, name: RepositoryName) -> Sequence[ReplicaView]:
         """Returns the state of every voter's copy, compared with the highest committed version that
@@ -78,46 +79,20 @@ class Inspector:
         earlier: bool = False,
         local: bool = False,
     ) -> Sequence[HistoryEntry]:
-        """Returns committed changes.
+        """Returns the next committed changes, and none only if there are none.
         Cluster admins may set ``earlier`` to include deleted repositories of the same name.
         With ``local``, no other voter is asked for changes that this node has skipped."""
         replica = await self._replicas.get(name.key)
-        if not (replica.has_copy or replica.votes):
-            return await self._history_of_voter(name.key, since, limit, earlier)
-        since = since if earlier else max(since, replica.register.deleted_at_version)
-        try:
-            return await self._storage.journal.history(name.key, since, limit)
-        except HistorySkipped:
-            if local:
-                raise
-            # This node is still backfilling (K10), which takes long if the history is long.
-            with suppress(ReadUnavailable):
-                entries = await self._ask_voters(name.key, replica.voters, since, limit)
-                if entries:
-                    return entries
-            raise
-
-    async def _history_of_voter(
-        self, repository: RepoId, since: int, limit: int, earlier: bool
-    ) -> Sequence[HistoryEntry]:
-        """Reads history from a voter.
-        Used for requests about several repositories, which cannot be forwarded."""
-        found = await self._cluster.locator.find(repository)
+        is_listed = self._cluster.catalog.lists.get(name.key) is not None
+        is_here = replica.has_copy or (replica.votes and (local or not is_listed))
+        # A request about several repositories cannot be forwarded, so this node may have no copy.
+        found = replica.register if is_here else await self._cluster.locator.find(name.key)
         if not earlier:
             since = max(since, found.deleted_at_version)
-        return await self._ask_voters(repository, found.voters, since, limit)
-
-    async def _ask_voters(
-        self, repository: RepoId, voters: VoterSet, since: int, limit: int
-    ) -> Sequence[HistoryEntry]:
-        """Returns the page of the first voter that has not skipped these versions."""
-        question = History(repository, since, limit, with_packs=False)
-        for voter in self._cluster.locator.ranked(repository, voters.others(self._config.me)):
-            with suppress(TransportError):
-                page = await self._cluster.peers.request(voter, question, timeout_s=2.0)
-                if page.entries or page.committed.version <= since:
-                    return page.entries
-        raise ReadUnavailable("no node that stores this repository is reachable; try again")
+        if local and is_here:
+            return await self._storage.journal.history(name.key, since, limit)
+        last = min(since + limit, found.position.version)
+        return await self._history.page(name.key, found.voters, range(since + 1, last + 1))
 
     async def size_bytes(self, name: RepositoryName) -> int:
         replica = await self._replicas.get(name.key)

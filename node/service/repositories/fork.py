@@ -22,7 +22,13 @@ from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.catalog import Catalog
-from node.ports.errors import AccessRefused, ReadUnavailable, RepositoryAbsent, RepositoryIncomplete
+from node.ports.errors import (
+    AccessRefused,
+    HistorySkipped,
+    ReadUnavailable,
+    RepositoryAbsent,
+    RepositoryIncomplete,
+)
 from node.protocol.consensus.batch import CHANGE_BYTES_MAX, UPDATE_BYTES
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX
@@ -220,7 +226,7 @@ class Forks:
         while since < fork.position.version:
             page = await self._storage.journal.history(name.key, since, 16)
             if not page:
-                break
+                raise HistorySkipped(name.key, since + 1)
             changes = (entry.change for entry in page if entry.change.kind not in MAINTENANCE)
             requests = (request for change in changes for request in change.requests)
             for request in requests:

@@ -105,9 +105,7 @@ async def test_an_unreachable_archive_is_an_error_and_a_lost_one_is_noted(tmp_pa
         logged = await access_log(box)
         runtime = box.runtime
         credentials = Credentials(
-            cluster.config(A),
-            box.journal,
-            runtime.cluster.peers,
+            runtime.replication.history,
             runtime.replication.replicas,
             runtime.replication.old_records,
             box.service.access,

@@ -440,6 +440,9 @@ class FakeService:
             else None
         )
 
+    async def require_searchable(self) -> None:
+        pass
+
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
         self._called(f"outcome of {txn} at {base.repository} {base.version}")
         return self.outcomes_at.get((txn, base))

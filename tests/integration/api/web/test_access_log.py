@@ -15,6 +15,7 @@ from node.access.rules import Credential
 from node.client.repositories import next_page
 from node.ports.errors import HistorySkipped
 from node.protocol.model.names import RepositoryName
+from node.replica import history as history_module
 from node.service.admin import access_log
 from node.service.read.reads import Consistency
 from tests.support.asgi import ask
@@ -111,6 +112,7 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(
 ) -> None:
     boss = await here.account("boss", admin=True)
     reader = here.service.access_log
+    history = here.cluster[A].runtime.replication.history
     journal = here.cluster[A].journal
     for name in ("early", "skipped", "late"):
         await here.edit({name: {"kind": "user"}})
@@ -118,18 +120,16 @@ async def test_a_time_leads_to_its_version_and_a_gap_is_reported(
     changes = (await reader.backward(register, register.position.version, client="ada")).changes
     for each in changes:
         before, after = [
-            await reader.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)
+            await history.version_before(register, each.at_ms + late_ms) for late_ms in (0, 1)
         ]
         assert before < each.version <= after
     gap = changes[-2].version
-    history = journal.history
+    read = journal.history
 
     async def with_gap(repository, since, limit):
         if since + 1 == gap:
             raise HistorySkipped(repository, gap)
-        return await history(
-            repository, since, min(limit, gap - since - 1) if since < gap else limit
-        )
+        return await read(repository, since, min(limit, gap - since - 1) if since < gap else limit)
 
     monkeypatch.setattr(journal, "history", with_gap)
     monkeypatch.setattr(journal, "skipped", AsyncMock(return_value=range(gap, gap + 1)))
@@ -210,5 +210,5 @@ async def test_a_wrong_clock_hides_no_change_without_a_warning(
     days = "from=2022-01-01&to=2022-12-31"
     assert [record for _, record in await entries(boss, days)] == ["u17", "u16", "u3"]
     assert note in await boss.reads(f"/-/admin/log?{days}")
-    monkeypatch.setattr(access_log, "INDEX_PAGES_MAX", 0)
+    monkeypatch.setattr(history_module, "INDEX_PAGES_MAX", 0)
     assert "requests were searched" in await boss.reads(f"/-/admin/log?{days}")
