@@ -28,14 +28,17 @@ from node.client.errors import CommandError, Exit
 from node.client.records import owner_name, repository_key
 from node.command.audit.cluster import (
     elsewhere,
+    is_readable,
     list_blobs,
+    list_updates,
     owner_names,
     selection,
     settings_changed,
 )
 from node.command.audit.coverage import Coverage
+from node.command.audit.governing import Governing, governing
 from node.command.audit.history import History
-from node.command.audit.proof import Checked, Proofs, gaps, present_at
+from node.command.audit.proof import Checked, Proofs, gaps
 from node.command.audit.rights import Rights
 from node.command.audit.writers import Csv, Json, Line, Text, Writer
 from node.command.integrity.journals import JournalReader, reading
@@ -53,7 +56,6 @@ from node.protocol.model.ids import ZERO_OID, Oid
 from node.storage.archived_records import archived_blobs
 from node.storage.git.process import Git, GitLimits
 from node.storage.git.read.blobs import read_blobs
-from node.storage.journal.inspection import newest_version
 from node.storage.node_list import load_nodes
 from node.storage.threads import Threads
 
@@ -79,6 +81,7 @@ class AuditFilter:
     repository: str = ""
     """Selects the changes to this repository, including changes to its permissions."""
     selected: Selection = Selection()  # noqa: RUF009
+    governing: Governing | None = None
 
     def request(self, change: Change, request: Request) -> bool:
         mine = not self.account or holder_of(request.actor) in self.accounts
@@ -91,7 +94,8 @@ class AuditFilter:
     def record(self, change: RecordChange) -> bool:
         mine = not self.account or concerns(change, *self.accounts)
         named = self.repository in ("", ACCESS_REPOSITORY.key, change.name)
-        about = named or self.selected.has(change)
+        governs = self.governing is not None and self.governing.has(change)
+        about = named or self.selected.has(change) or governs
         return change.at_ms in self.period and mine and about
 
 
@@ -113,7 +117,10 @@ def audit(
     ] = None,
     repo: Annotated[
         str | None,
-        typer.Option(help="Only this repository and its permissions.", metavar="OWNER/REPO"),
+        typer.Option(
+            help="Only this repository, and the rights and rules that have governed it.",
+            metavar="OWNER/REPO",
+        ),
     ] = None,
     node: Annotated[
         str | None,
@@ -130,7 +137,7 @@ def audit(
     ] = None,
     as_csv: Annotated[bool, typer.Option("--csv", help="Print the changes as CSV.")] = False,
 ) -> None:
-    """Show who wrote what, when and from which node, and check the signatures of every change."""
+    """Show who wrote what, when and from which node, and check the nodes' signatures."""
     if as_csv and output.as_json:
         raise CommandError("--csv and --json cannot be used together", Exit.USAGE)
     if quick and not (since or until):
@@ -201,10 +208,13 @@ def write(
             f"verifying all {history.total:,} changes; to skip other times, add --quick"
         )
     unreadable = _read_access(history, proofs, rights, read)
-    replays_rights = history.covers(ACCESS_REPOSITORY.key)
+    dates_tokens = history.covers(ACCESS_REPOSITORY.key)
     coverage = Coverage(history.total, history.total - history.selected)
     wanted = replace(wanted, accounts=owner_names(proofs.renames, wanted.account))
     wanted = replace(wanted, selected=selection(proofs.lists, proofs.renames, wanted.repository))
+    if wanted.repository:
+        found = governing(history, read, proofs.renames, wanted.selected)
+        wanted = replace(wanted, governing=found)
     if former := wanted.accounts[1:]:
         Output().warning(
             f"{wanted.accounts[0]} was renamed: "
@@ -230,14 +240,17 @@ def write(
                 writer.line(_flawed(row))
             elif _changes_rights(row.change):
                 changes = list(changes_of(row.change, blobs))
-                if replays_rights:
-                    rights.apply(changes)
+                if dates_tokens:
+                    rights.date_tokens(changes)
                 coverage.failed += sum(1 for change in changes if change.problem)
                 for change in changes:
                     if change.problem or wanted.record(change):
                         writer.line(_of_record(change))
                 for line in _of_cluster(row.change, blobs, wanted):
                     writer.line(line)
+                for tag in _lost_lists(row.change, blobs):
+                    coverage.failed += 1
+                    writer.line(_flawed(_unreadable(tag, row.version)))
             else:
                 for line in _of_change(row.change, proofs.lists.name_of(row.repository), wanted):
                     writer.line(line)
@@ -262,22 +275,24 @@ def write(
 def _read_access(
     history: History, proofs: Proofs, rights: Rights, read: ReadBlobs
 ) -> list[Checked]:
-    """Gives ``proofs`` the lists. If the history of the rights is not read whole, this also gives
-    ``rights`` the present records, and returns a flaw for each unreadable one."""
+    """Gives ``proofs`` the lists, and ``rights`` the present records.
+    Returns a flaw for each unreadable record."""
     access = ACCESS_REPOSITORY.key
-    if not history.covers(access):
-        version = history.journal.read(newest_version, access)
-        tags = proofs.read_present(history, read)
-        if tags is not None:
-            missing = rights.load(tags, present_at(version, read))
-            return [_unreadable(tag, version) for tag in missing]
+    present = None if history.covers(access) else proofs.read_present(history, read)
+    if present is None and not history.covers(access):
         Output().warning(
             f"the newest change of {access} does not prove the present rights, "
             "so all of its history is verified"
         )
         history.cover(access)
-    proofs.read_lists(history, read)
-    return []
+    present = present or proofs.read_lists(history, read)
+    missing = rights.load(present.tags, present.reading(read))
+    return [_unreadable(tag, present.version) for tag in missing]
+
+
+def _lost_lists(change: Change, blobs: Mapping[Oid, bytes]) -> list[str]:
+    """Returns the tags of the lists and cluster records of which this change cannot be shown."""
+    return [update.ref for update in list_updates(change) if not is_readable(update, blobs)]
 
 
 def _unreadable(tag: str, version: int) -> Checked:
@@ -346,7 +361,9 @@ def _of_request(change: Change, request: Request) -> Iterator[Line]:
             {**common, "what": f"file {file.sha256}", "change": f"{file.size_bytes} bytes"}
             for file in lfs.adds
         )
-        yield from ({**common, "what": f"file {name}", "change": "dropped"} for name in lfs.drops)
+        is_archive = change.repository == ACCESS_REPOSITORY.key
+        how = "dropped: the loss of this archive was accepted" if is_archive else "dropped"
+        yield from ({**common, "what": f"file {name}", "change": how} for name in lfs.drops)
         lock = lfs.locks or lfs.unlocks
         if lock:
             yield {

@@ -29,9 +29,15 @@ def list_blobs(change: Change) -> set[Oid]:
     return {oid for update in list_updates(change) for oid in (update.old, update.new)} - {ZERO_OID}
 
 
+def is_readable(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> bool:
+    return all(oid == ZERO_OID or oid in blobs for oid in (update.old, update.new))
+
+
 def settings_changed(update: RefUpdate, blobs: Mapping[Oid, bytes]) -> Iterator[tuple[str, str]]:
     """Yields (setting, new value) for an update of a cluster record, and nothing for other tags."""
     if not update.ref.startswith(CLUSTER_PREFIX) or update.ref.startswith(archive.PREFIX):
+        return
+    if not is_readable(update, blobs):  # a lost value must not look like none
         return
     old, new = (
         _settings(update.ref.removeprefix(CLUSTER_PREFIX), blobs.get(oid))

@@ -2,6 +2,9 @@
 
 The versions to read are chosen first, so the audit ends however busy the node is. Committed changes
 never change, so they can then be read in many short transactions. Nothing here is verified.
+
+This is the audit's counterpart of ``replica/history.py``. It cannot ask another node, so it selects
+every version that a gap may hide, and ``gaps`` names those that are still missing when it is read.
 """
 
 import sqlite3
@@ -20,6 +23,7 @@ from node.storage.journal import inspection
 from node.storage.journal.codec import read_change
 from node.storage.journal.inspection import ChangeRow
 from node.storage.journal.tables.dated import dated
+from node.storage.journal.tables.skipped import skipped, with_skipped
 from node.storage.journal.tables.versions import HIGHEST
 
 Spans = list[tuple[int, int]]
@@ -36,6 +40,8 @@ class History:
         self._newest: DiskMap[str, int] = DiskMap(int)
         self._found: DiskMap[str, int] = DiskMap(int)
 
+        self.is_restoring = journal.read(inspection.is_restoring)
+        """Whether whole repositories, or their newest changes, may be missing."""
         after = ""
         while page := journal.read(inspection.newest_versions, after):
             self._newest.update(page)
@@ -45,6 +51,7 @@ class History:
         self._newest[access] = journal.read(inspection.newest_version, access)
 
         if period != ALWAYS:
+            self._select_skipped()
             self._search_index()
         for repository, newest in self._newest.items():
             found = [self._bisected(repository, newest), *self.spans(repository)]
@@ -123,6 +130,16 @@ class History:
             if page:
                 return page
         return []
+
+    def _select_skipped(self) -> None:
+        """Neither search finds skipped versions, and a bisection that meets them misses earlier
+        ones too. Call this before both, because a running node fills the gaps meanwhile (K10)."""
+        after = ""
+        while page := self.journal.read(with_skipped, after, inspection.PAGE):
+            for repository in page:
+                gap = self.journal.read(skipped, repository)
+                self._spans[repository] = [(1, gap.stop)] if gap else []
+            after = page[-1]
 
     def _search_index(self) -> None:
         after: str | None

@@ -55,6 +55,19 @@ class Checked:
     warning: str = ""
 
 
+@dataclass(frozen=True, slots=True)
+class Present:
+    """The tags of ``gitquorum/access`` at its newest version. Deleted ones may be ``ZERO_OID``."""
+
+    tags: Mapping[RefName, Oid]
+    version: int
+
+    def reading(self, read: ReadBlobs) -> ReadBlobs:
+        """Reads the blobs of these tags. Such a blob is collected only after a later change has
+        replaced it, so it is sought in the archive of the changes that follow (K11)."""
+        return lambda oids: read(dict.fromkeys(oids, self.version + 1))
+
+
 class Proofs:
     """Checks certificates with the public keys of a configuration, retired ones included."""
 
@@ -90,28 +103,38 @@ class Proofs:
                 if key not in known
             ]
 
-    def read_lists(self, history: History, read: ReadBlobs) -> None:
+    def read_lists(self, history: History, read: ReadBlobs) -> Present:
         """Reads the lists and the renames from all history of ``gitquorum/access``.
         Call this before ``changes``, as a change may precede its repository's entry."""
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         versions: DiskMap[RefName, int] = DiskMap(int)
+        proven = 0
         self._handed_to.clear()
         for row in history.rows(ACCESS, history.spans(ACCESS)):
             change = self._check(history, row).change
+            if change:
+                proven += 1
             if not (change and change.value):
                 continue
             for update in (*updates_of(change), *list_updates(change)):
-                if update.ref.startswith((OWNER_PREFIX, *LIST_PREFIXES)):
-                    oids[update.ref] = update.new
-                    versions[update.ref] = row.version
+                oids[update.ref] = update.new
+                versions[update.ref] = row.version
             self._trust_nodes_in(change, read)
-        named_at = DiskMap(int, ((oid, versions[tag]) for tag, oid in oids.items()))
-        missing = self._take_lists(oids, lambda some: read({oid: named_at[oid] for oid in some}))
-        self.unreadable.update((tag, versions[tag]) for tag in missing)
 
-    def read_present(self, history: History, read: ReadBlobs) -> Mapping[RefName, Oid] | None:
+        newest = sum(map(len, history.spans(ACCESS)))
+        # A replay that lacks a change would show that change's records as they were before it.
+        present = self.read_present(history, read) if proven < newest else None
+        if present:
+            return present
+        present = Present(oids, newest)
+        missing = self._take_lists(oids, present.reading(read))
+        self.unreadable.update((tag, versions[tag]) for tag in missing)
+        return present
+
+    def read_present(self, history: History, read: ReadBlobs) -> Present | None:
         """Like ``read_lists``, but reads the present tags of ``gitquorum/access``.
-        Returns them, or ``None`` if they cannot be proven without the history."""
+        Returns ``None`` if they cannot be proven without the history."""
+        self._handed_to.clear()
         oids: DiskMap[RefName, Oid] = DiskMap(Oid)
         members = self._founders[0]
         try:
@@ -122,11 +145,12 @@ class Proofs:
         newest = self._proven(history, ACCESS, version)
         if newest is None or newest.value != value:
             return None
-        missing = self._take_lists(oids, present_at(version, read))
+        present = Present(oids, version)
+        missing = self._take_lists(oids, present.reading(read))
         self.unreadable.update((tag, version) for tag in missing)
         if NODES_KEY in self.lists.cluster:
             self.trust(decode_nodes(self.lists.cluster[NODES_KEY]))
-        return oids
+        return present
 
     def changes(self, history: History) -> Iterator[Checked]:
         """Checks the rows of ``History.merged``. Memory use is constant."""
@@ -289,15 +313,12 @@ class Proofs:
         return verify_by(self._keys.get(node, ()), message, signature)
 
 
-def present_at(version: int, read: ReadBlobs) -> ReadBlobs:
-    """Reads blobs that were current at ``version``. Such a blob is collected only after a later
-    change has replaced it, so it is sought in the archive of the changes that follow (K11)."""
-    return lambda oids: read(dict.fromkeys(oids, version + 1))
-
-
 def gaps(history: History) -> Iterator[Checked]:
     """Yields the repositories with missing changes.
     The changes in a damaged block of old history count as missing."""
+    if history.is_restoring:
+        flaw = "this node is rejoining, so it may lack changes and whole repositories"
+        yield Checked(ACCESS, history.journal.read(inspection.newest_version, ACCESS), None, flaw)
     for repository, version, missing, expected in history.gaps():
         scope = "" if history.covers(repository) else " around that time"
         flaw = f"{missing} of its {expected} changes{scope} are missing"

@@ -1,8 +1,9 @@
-"""Reconstructs the current accounts, rights and tokens from history, or from the present tags."""
+"""Lists the current accounts, rights and tokens. They come from the present tags, so that a lost
+old record cannot alter them. History only dates the tokens."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from datetime import UTC, datetime
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any
 
 from node.access.entries import decode_value, entry_of
@@ -15,7 +16,6 @@ from node.access.records import (
     Removed,
     RepositoryRecord,
     User,
-    collections_of,
     decode,
     keys_of,
     name_of,
@@ -25,7 +25,7 @@ from node.access.records import (
 )
 from node.catalog.repositories import LIST_PREFIXES
 from node.client.disk_lists import RECORDS_PAGE, ReadBlobs
-from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import NameRefused
 
 EVERYBODY = "everybody"
@@ -33,8 +33,7 @@ ALL_ACCOUNTS = "all"
 
 
 class Rights:
-    """Accumulates the changes to access records.
-    Skips unreadable changes, because the audit reports them separately."""
+    """The access records of the present, and the times at which their tokens were made."""
 
     def __init__(self) -> None:
         self._records: dict[str, Record] = {}
@@ -43,26 +42,24 @@ class Rights:
         self._parts: dict[str, dict[str, Any]] = {}
         """The value of each entry, by the ID of its part and by its key."""
 
-    def apply(self, changes: Iterable[RecordChange]) -> None:
-        """Applies changes in the order of their versions, and forgets what they remove."""
-        for change in changes:
-            if change.problem:
+    def date_tokens(self, changes: Iterable[RecordChange]) -> None:
+        """Call this for each version in turn. A token whose creation is lost gets no date."""
+        # A rename moves tokens between two records of one request.
+        for (at_ms, _), group in groupby(changes, lambda each: (each.at_ms, each.actor)):
+            request = list(group)
+            if any(each.problem for each in request):
                 continue
-            if change.after is None:
-                self._records.pop(change.name, None)
-                continue
-            self._records[change.name] = change.after
-            for field, part in parts_of(change.after).items():
-                entries = self._parts.setdefault(part.id, {})
-                for key in collections_of(change.before).get(field, ()):
-                    entries.pop(key, None)
-                entries.update(collections_of(change.after)[field])
-            self._date_tokens(change)
+            before = _hashes(each.before for each in request)
+            after = _hashes(each.after for each in request)
+            self._made_ms.update(dict.fromkeys(after - before, at_ms))
+            for sha256 in before - after:
+                self._made_ms.pop(sha256, None)
 
     def load(self, tags: Mapping[RefName, Oid], read: ReadBlobs) -> Iterator[RefName]:
         """Reads the present tags, which do not say when a token was made.
         Yields those that cannot be read."""
-        rest = (each for each in tags.items() if not each[0].startswith(LIST_PREFIXES))
+        existing = (each for each in tags.items() if each[1] != ZERO_OID)
+        rest = (each for each in existing if not each[0].startswith(LIST_PREFIXES))
         while page := dict(islice(rest, RECORDS_PAGE)):
             blobs = read(set(page.values()))
             for tag, oid in page.items():
@@ -79,15 +76,6 @@ class Rights:
             self._parts.setdefault(part, {})[key] = decode_value(field, blob)
         else:
             self._records[name_of(tag)] = decode(name_of(tag), blob)
-
-    def _date_tokens(self, change: RecordChange) -> None:
-        kept = {token.sha256 for token in tokens_of(change.after).values()}
-        for sha256 in kept:
-            self._made_ms[sha256] = min(change.at_ms, self._made_ms.get(sha256, change.at_ms))
-        if not isinstance(change.after, Removed):  # a renamed account keeps its tokens
-            for token in tokens_of(change.before).values():
-                if token.sha256 not in kept:
-                    self._made_ms.pop(token.sha256, None)
 
     def accounts(self) -> Iterator[dict[str, Any]]:
         """Yields the accounts with their grants.
@@ -162,6 +150,10 @@ class Rights:
         for field, part in parts_of(record).items():
             fields[field] = dict(sorted(self._parts.get(part.id, {}).items()))
         return with_fields(record, fields)
+
+
+def _hashes(records: Iterable[Record | None]) -> set[str]:
+    return {token.sha256 for record in records for token in tokens_of(record).values()}
 
 
 def _age(made_ms: int | None, now_ms: int) -> dict[str, Any]:

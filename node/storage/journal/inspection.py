@@ -9,9 +9,10 @@ from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.model.table import MODULUS, entry_hash
+from node.protocol.recovery.epochs import MemberState
 from node.protocol.recovery.incarnations import FIRST
 from node.storage.journal import reads
-from node.storage.journal.tables import versions
+from node.storage.journal.tables import unrestored, versions
 
 PAGE = 256
 PAGE_BYTES = 1024**2
@@ -34,6 +35,12 @@ def node_and_cluster(db: sqlite3.Connection) -> tuple[NodeId, str]:
 
 def has_rejoined(db: sqlite3.Connection) -> bool:
     return bool(db.execute("SELECT 1 FROM identity WHERE incarnation > ?", (FIRST,)).fetchone())
+
+
+def is_restoring(db: sqlite3.Connection) -> bool:
+    """Whether the node has yet to get repositories back after a rejoin (R4)."""
+    (state,) = db.execute("SELECT state FROM life").fetchone()
+    return state == MemberState.REJOINING.value or unrestored.count(db) > 0
 
 
 def count_repositories(db: sqlite3.Connection) -> int:

@@ -54,6 +54,12 @@ def recorded():
     return made
 
 
+def own_lines(recorded, disk, capsys):
+    """Returns the audit of the repository, without the changes of rights."""
+    shown = lines(recorded, disk, capsys, repository="bob/site")
+    return [each for each in shown if each["repository"] == "bob/web"]
+
+
 def test_the_audit_verifies_history_across_handovers(recorded, tmp_path, capsys):
     asyncio.run(keep(recorded.entries, tmp_path))
     assert run(recorded, tmp_path, Json()) == 0
@@ -68,9 +74,7 @@ def test_the_audit_verifies_history_across_handovers(recorded, tmp_path, capsys)
         "draining",
         "removed",
     ]
-    first, *_, handover, last = (
-        each["change"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")
-    )
+    first, *_, handover, last = (each["change"] for each in own_lines(recorded, tmp_path, capsys))
     assert first == "created"
     assert last == "renamed: bob/web → bob/site"
     assert handover.endswith("→ node-1 node-3 node-4")
@@ -89,9 +93,7 @@ def test_the_audit_accepts_new_voters_only_if_the_handover_has_a_valid_certifica
         for each in recorded.entries
     ]
     asyncio.run(keep(entries, tmp_path))
-    problems = [
-        each["problem"] for each in lines(recorded, tmp_path, capsys, repository="bob/site")
-    ]
+    problems = [each["problem"] for each in own_lines(recorded, tmp_path, capsys)]
     assert [not problem for problem in problems] == [True, *[proven] * (len(problems) - 1)]
 
 
