@@ -129,7 +129,7 @@ async def find(
         if service.access.state is not judged_by:
             record = await service.outcomes.transaction(txn, by=by, earlier=admin)
     if record is None:
-        await service.outcomes.require_searchable()
+        await service.outcomes.require_searchable(txn)
     return record
 
 

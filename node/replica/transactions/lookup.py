@@ -15,7 +15,7 @@ from typing import Any
 import msgspec
 
 from node.peers.peers import Peers
-from node.ports.errors import StorageError, TransportError
+from node.ports.errors import ReadUnavailable, StorageError, TransportError
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Transaction
@@ -99,6 +99,29 @@ class Records:
             with suppress(StorageError):
                 self._journal.keep_transaction(best)
         return best
+
+    async def require_searchable(self, txn: TxnId) -> None:
+        """Raises ``ReadUnavailable`` if a committed transaction could have escaped ``find``. This
+        node may lack history, and its peers the same part, or a majority of some repository's
+        voters may not answer. The result does not depend on whether the transaction exists."""
+
+        async def answers(peer: NodeId) -> bool:
+            with suppress(TransportError):
+                await self._peers.request(peer, Transaction(txn), timeout_s=QUERY_TIMEOUT_S)
+                return True
+            return False
+
+        if await self._journal.with_skipped("", 1):
+            raise ReadUnavailable(
+                "the transaction was not found, but this node is still downloading old history; "
+                "try again, or ask another node"
+            )
+        live = self._peers.others - self._peers.silent
+        unanswered = len(self._peers.others) - sum(await asyncio.gather(*map(answers, live)))
+        if unanswered > 1:
+            raise ReadUnavailable(
+                f"the transaction was not found, but {unanswered} nodes did not answer; try again"
+            )
 
     async def follows(self, record: TransactionRecord, deleted_at: int) -> bool:
         """Whether the transaction is the deletion at version ``deleted_at``, or came after it."""

@@ -15,7 +15,7 @@ from functools import partial
 from node.access.records import ACCESS_REPOSITORY, Name
 from node.access.rules import SELF, Credential, Right, Ruling, client_of
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.ports.errors import AccessRefused, ReadUnavailable
+from node.ports.errors import AccessRefused
 from node.ports.journal import Journal, TransactionRecord
 from node.protocol.consensus.outcome import Base, OutcomeKind
 from node.protocol.model.ids import NodeId, Position, TxnId
@@ -62,14 +62,9 @@ class Outcomes:
             await require_local(record.repository)
         return record
 
-    async def require_searchable(self) -> None:
-        """Call this before answering that a transaction does not exist. A node that lacks history
-        cannot know that, because the peers that it has asked may be down or lack the same part."""
-        if await self._journal.with_skipped("", 1):
-            raise ReadUnavailable(
-                "the transaction was not found, but this node is still downloading old history; "
-                "try again, or ask another node"
-            )
+    async def require_searchable(self, txn: TxnId) -> None:
+        """Call this before answering that a transaction does not exist."""
+        await self._records.require_searchable(txn)
 
     async def _shown(
         self, by: Credential, record: TransactionRecord, *, earlier: bool = False

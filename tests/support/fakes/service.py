@@ -440,7 +440,7 @@ class FakeService:
             else None
         )
 
-    async def require_searchable(self) -> None:
+    async def require_searchable(self, txn: TxnId) -> None:
         pass
 
     async def at(self, txn: TxnId, base: Base, *, by: Credential) -> TransactionRecord | None:
