@@ -18,7 +18,7 @@ from node.client import git, store
 from node.client.errors import CommandError
 from node.client.git import settings_environment
 from node.client.store import clean_token
-from node.command.local import git_credentials, processes, regions
+from node.command.local import git_credentials, regions
 from node.command.local.home import Cluster, ClusterNode, Home
 from node.command.local.link_files import LinkFiles
 from node.common.text.files import read_toml
@@ -67,7 +67,7 @@ class CredentialStore:
             or (self._prefers_token and os.environ.get(TOKEN_VARIABLE))
         ):
             return self.own(url)
-        if self._home.exists and processes.running(node) is None:
+        if self._home.exists and not _is_running(node):
             return ""  # the node is down, so anything listening on its port is another process
         # An open cluster needs no token, but exempts a restore only if it is an operator's.
         return self.operator(node.id) or ("" if _is_open(cluster) else self.own(url))
@@ -147,7 +147,7 @@ class CredentialStore:
     def _node_at(self, cluster: Cluster, url: str) -> ClusterNode | None:
         """Finds the node at ``url``.
         In a local cluster with regions, ``url`` may also be the node's inter-region address."""
-        if cluster.regions and processes.running(LinkFiles.within(self._home.folder)):
+        if cluster.regions and _is_running(LinkFiles.within(self._home.folder)):
             linked = cluster.regions
         else:
             linked = ()
@@ -187,6 +187,13 @@ class CredentialStore:
             return {}
         found = dict(line.partition("=")[::2] for line in done.stdout.splitlines())
         return found if done.returncode == 0 else {}
+
+
+def _is_running(place: ClusterNode) -> bool:
+    # Only a local cluster has processes, so a client does not load psutil for this.
+    from node.command.local import processes
+
+    return processes.running(place) is not None
 
 
 def _address(url: str) -> Address:

@@ -74,13 +74,15 @@ def write_private_text(path: Path, text: str | bytes, mode: int = 0o600) -> None
 
 
 def link_or_copy(target: Path, link: Path) -> None:
-    """Makes a symbolic link. Windows lets few users do that, so the others get a copy."""
-    try:
+    """Makes a symbolic link. Windows lets few users do that, so it gets a hard link, or a copy
+    of a file on another drive."""
+    if sys.platform == "win32":
+        try:
+            os.link(target, link)
+        except OSError:
+            shutil.copyfile(target, link)
+    else:
         link.symlink_to(target.absolute())
-    except OSError:
-        if sys.platform != "win32":
-            raise
-        shutil.copyfile(target, link)
 
 
 def remove_tree(folder: Path) -> None:

@@ -94,7 +94,7 @@ class GitServer(ThreadingTCPServer):
     def translated(self, text: str) -> str:
         found = re.fullmatch(r"(--[\w-]+=)?([A-Z]):([\\/].*)", text)
         if not found:
-            return text
+            return text.replace("\\", "/")
         drive = (self._drives / f"{found[2].lower()}:").resolve()
         return f"{found[1] or ''}{drive}" + found[3].replace("\\", "/")
 
