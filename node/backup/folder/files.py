@@ -287,11 +287,12 @@ class _Cache:
 
         try:
             yield write
+            size_bytes = opened.tell()
             with temporary_writes():
-                opened.flush()
+                opened.close()  # Windows does not rename an open file
                 unfinished.replace(self.path(file))
             self._sizes.pop(file, None)
-            self._sizes[file] = opened.tell()
+            self._sizes[file] = size_bytes
         finally:
             with suppress(OSError):  # closing repeats a write that has failed
                 opened.close()

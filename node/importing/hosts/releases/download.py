@@ -90,9 +90,11 @@ class Download:
             file.truncate(offset)
             while piece := read(url, answer, PIECE_BYTES):
                 offset = offset + len(piece)
-                self._check_size(offset)
+                if offset > self._bytes_max:
+                    break
                 file.write(piece)
                 self._progress.report(f"{self._file.name}: {megabytes(offset)} downloaded")
+        self._check_size(offset)  # Windows does not delete an open file
 
     def _verify(self) -> None:
         size = self.path.stat().st_size

@@ -60,14 +60,33 @@ def machines(tmp_path, monkeypatch):
         yield machines
 
 
-def test_the_client_works_on_windows(laptop, machines):
-    """This is one test, because Wine takes long to set up."""
+def test_a_cluster_can_be_administered_from_windows(laptop, machines):
     _every_command_has_help(laptop)
     _sign_in(laptop, machines)
     _administer(laptop)
-    _copy_repositories(laptop)
     laptop.gitquorum("logout")
     assert "gitquorum login URL" in laptop.gitquorum("doctor", code=Exit.NOT_FOUND)
+
+
+def test_repositories_can_be_imported_saved_and_mirrored_on_windows(laptop, machines):
+    _sign_in(laptop, machines)
+    run = laptop.gitquorum
+    git = ["git", "-c", "user.name=Ada", "-c", "user.email=ada@example.org", "-C"]
+    source = laptop.home / "source"
+    subprocess.check_call([*git, laptop.home, "init", "-q", "-b", "größe", source])
+    subprocess.check_call([*git, source, "commit", "-q", "--allow-empty", "-m", "Begin"])
+    run("repo", "import", "~/source", "ada/copy")
+    assert not list(laptop.home.glob("**/gitquorum-imports-*/*/*"))
+
+    run("backup", "new-secret", "secret.txt")
+    run("backup", "encrypted", "--secret-file", "secret.txt")
+    run("backup", "my backups")
+    run("restore", "my backups", "--only", "ada/copy", "--as", "ada/restored")
+    run("repo", "mirror", "--all", "my mirrors")
+    mirror = laptop.home / "my mirrors/ada/restored.git"
+    refs = [subprocess.check_output([*git, each, "show-ref"]) for each in (source, mirror)]
+    assert refs[0] == refs[1]
+    assert laptop.python("-c", LOCKS).splitlines() == ["True True readable"] * 2
 
 
 def _every_command_has_help(laptop):
@@ -125,21 +144,3 @@ def _administer(laptop):
     assert json.loads(run("status", "--json"))["nodes"][0]["health"]["node_id"] == "node-1"
     assert "problem" not in {each["state"] for each in json.loads(run("doctor", "--all", "--json"))}
     run("verify")
-
-
-def _copy_repositories(laptop):
-    run = laptop.gitquorum
-    git = ["git", "-c", "user.name=Ada", "-c", "user.email=ada@example.org", "-C"]
-    source = laptop.home / "source"
-    subprocess.check_call([*git, laptop.home, "init", "-q", "-b", "größe", source])
-    subprocess.check_call([*git, source, "commit", "-q", "--allow-empty", "-m", "Begin"])
-    run("repo", "import", "~/source", "ada/copy")
-    assert not list(laptop.home.glob("**/gitquorum-imports-*/*/*"))
-
-    run("backup", "my backups")
-    run("restore", "my backups", "--only", "ada/copy", "--as", "ada/restored")
-    run("repo", "mirror", "--all", "my mirrors")
-    mirror = laptop.home / "my mirrors/ada/restored.git"
-    refs = [subprocess.check_output([*git, each, "show-ref"]) for each in (source, mirror)]
-    assert refs[0] == refs[1]
-    assert laptop.python("-c", LOCKS).splitlines() == ["True True readable"] * 2
