@@ -88,6 +88,7 @@ class Files:
 @asynccontextmanager
 async def files_in(place, tmp_path, monkeypatch, level=HIGHEST):
     monkeypatch.setattr("tests.support.fakes.levels.INITIAL", Levels(level))
+    monkeypatch.setattr("node.service.lfs.losses.SLOW_S", 600.0)  # so that no result is reused
     with ExitStack() as stack:
         server = stack.enter_context(bucket()) if place == "bucket" else None
         settings = server.settings if server else {}
