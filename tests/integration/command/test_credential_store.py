@@ -173,10 +173,12 @@ def test_a_credential_stored_by_git_is_used_for_its_address(home: Home, tmp_path
     assert CredentialStore(home).secret("http://other.example.org") == ""
 
 
-def test_no_secret_is_sent_to_an_open_cluster(tmp_path: Path) -> None:
+def test_an_open_cluster_gets_an_operators_secret_but_nobody_signs_in(tmp_path: Path) -> None:
     home = Home(tmp_path / "state")
     init(home, base_port=4001, access="open")
-    assert CredentialStore(home).secret("http://127.0.0.1:4001") == ""
+    credentials = CredentialStore(home)
+    assert credentials.secret("http://127.0.0.1:4001").startswith("gqo_")
+    assert credentials.sign_in_code("http://127.0.0.1:4001") == ""
 
 
 def test_one_node_folder_is_enough_to_authenticate_as_an_operator(tmp_path: Path) -> None:
