@@ -9,26 +9,29 @@ import socket
 import sys
 import threading
 from dataclasses import replace
-from hashlib import sha256
 from unittest.mock import patch
 
-import msgspec
 import pyrage
 import pytest
 
 from node.backup import Keep, new_secret, prune_backups, verify_backups
-from node.backup.folder.backup_set import Backup, Saved, file_of
 from node.backup.folder.concurrency import TOMBSTONE, Overtaken
 from node.backup.folder.opening import reading, writing
 from node.backup.stores import bucket
 from node.backup.stores.bucket import OUTAGE_S, RETRY_PAUSES_S
 from node.client.errors import CommandError, Exit
 from node.command.backup.listing import list_backups
-from tests.support.backup_bucket import SECRET, backup_bucket, destination
+from tests.support.backup_bucket import (
+    SECRET,
+    back_up,
+    backup_bucket,
+    destination,
+    put,
+    sound_backups,
+)
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.s3 import APPENDER, Error
-from tests.support.values.backup import NAME, SIGNERS, snapshot
 
 PART_BYTES = 100_000
 MANIFEST = "/files/git/backups/{:06}.json.age"
@@ -41,35 +44,6 @@ def server(monkeypatch):
         server.part_bytes_min = PART_BYTES
         server.wants_signed_headers = True
         yield server
-
-
-def back_up(where, version, at=""):
-    """Adds a backup whose only snapshot depends on ``version``, and starts over as a run does."""
-    made = snapshot(at_ms=version)
-    with writing(where) as folder:
-        for _ in range(5):
-            folder.begin()
-            saved = Saved(
-                made.register.position, folder.put([msgspec.json.encode(made.page(0))], "snapshot")
-            )
-            try:
-                return folder.add(Backup(at or f"v{version}", SIGNERS, {NAME: saved}, {}, ()), 6)
-            except Overtaken:
-                continue
-    raise AssertionError("the run is always overtaken")
-
-
-def sound_backups(where):
-    verified = verify_backups(where, Recorder())
-    assert not verified.damages
-    return [each.at for each in verified.backups]
-
-
-def put(folder, content):
-    digest = sha256(content).hexdigest()
-    pieces = (content[at : at + 30_000] for at in range(0, len(content), 30_000))
-    assert folder.put(pieces, "lfs", digest, len(content)) == digest
-    return file_of(digest, "lfs")
 
 
 # ------------------------------------------------------------ transfers

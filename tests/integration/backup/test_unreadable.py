@@ -8,8 +8,7 @@ from node.backup.folder.records import Damaged
 from node.backup.stores.unreadable import FAILURES_MIN, FailingRead
 from node.client.errors import Exit
 from node.ports.errors import DeliveryFailed
-from tests.integration.backup.test_bucket_store import back_up, put, sound_backups
-from tests.support.backup_bucket import backup_bucket, destination
+from tests.support.backup_bucket import back_up, backup_bucket, destination, put, sound_backups
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.s3 import APPENDER, Error
