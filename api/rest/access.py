@@ -63,7 +63,7 @@ from node.common.text.access_records import shown_change
 from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.model.names import FULL_NAME_LENGTH_MAX, check_owner
+from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
 from node.service.routing import to_first_voter
@@ -392,8 +392,14 @@ class AccessRoutes:
         """Change accounts, groups, tokens and rights.
         Responds once a quorum of nodes has the change on disk."""
         patch = await read_json(request, dict[str, Any], self._config)
+        restores = request.headers.get("idempotency-key", "").startswith(RESTORE_KEY_PREFIX)
         done = await self._service.edits.apply(
-            by(request), patch, basis=_basis(if_match), dry_run=dry_run, wikis=wikis
+            by(request),
+            patch,
+            basis=_basis(if_match),
+            dry_run=dry_run,
+            wikis=wikis,
+            restores=restores,
         )
         note(request, done.outcome)
         return changed_answer(done.outcome, done.changes, done.basis)

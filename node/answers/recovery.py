@@ -134,6 +134,14 @@ class ShownOrigin(TypedDict):
     backup_at: str
 
 
+class ShownRestoreRun(TypedDict):
+    """The progress of the restore of one backup."""
+
+    chosen: Annotated[bool, "Whether the operator has named the backup."]
+    follows_another: Annotated[bool, "Whether rights from another backup may still be there."]
+    finished: bool
+
+
 class RestorationState(ShownOrigin):
     """Whether the cluster was restored from another cluster's backup, and has taken over."""
 
@@ -143,3 +151,4 @@ class RestorationState(ShownOrigin):
     earlier: NotRequired[
         Annotated[list[ShownOrigin], "The origins of the saved cluster, the nearest first."]
     ]
+    run: NotRequired[ShownRestoreRun]

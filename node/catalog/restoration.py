@@ -3,13 +3,19 @@ whether it has taken over from that cluster.
 
 A restore cannot tell a rehearsal from a recovery. Until an operator says that the cluster has taken
 over, it leaves alone what the other cluster may still be using.
+
+The record also lets a second run finish what the first began. It says whether the restore has
+finished, and it changes in each write of restored accounts, so the history tells those from
+accounts that only have the same names.
 """
 
 import msgspec
 
-from node.catalog.repositories import Lists
+from node.catalog.repositories import Lists, cluster_tag
+from node.protocol.model.ids import RefName
 
 RESTORED = "restored"
+RESTORED_TAG = cluster_tag(RESTORED)
 TAKE_OVER = "gitquorum take-over"
 ORIGINS_MAX = 20
 
@@ -20,6 +26,16 @@ class Origin(msgspec.Struct, frozen=True):
     cluster_id: str
     backup: int
     backup_at: str
+
+
+class Run(msgspec.Struct, frozen=True):
+    """The progress of the restore of one backup."""
+
+    chosen: bool = False
+    """Whether the operator has named the backup. Otherwise it was the last one."""
+    follows_another: bool = False
+    """Whether an earlier run has used another backup, whose rights may still be there."""
+    finished: bool = False
 
 
 class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -37,6 +53,10 @@ class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
     earlier: tuple[Origin, ...] = ()
     """If the saved cluster had been restored too, its origin, then the origin of that cluster, and
     so on."""
+    run: Run | None = None
+    """``None`` if the restore began without ``Feature.RESTORE_RUNS``."""
+    writes: int = 0
+    """The number of writes that have restored accounts and rights."""
 
     @property
     def origins(self) -> tuple[Origin, ...]:
@@ -78,6 +98,8 @@ def held_back(what: str) -> str:
 def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
     """Records a restore. A repeated one keeps what is known, and never undoes a takeover."""
     present = restoration_of(lists)
+    if restoration.run and restoration.run.finished:
+        return _finished(present, restoration)
     if present and present.taken_over_at_ms and present.backup:
         return {}
     known = msgspec.to_builtins(present or Restoration()) | msgspec.to_builtins(restoration)
@@ -85,6 +107,23 @@ def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
         known["earlier"] = restoration.earlier
     merged = msgspec.convert(known, Restoration)
     return {} if merged == present else {RESTORED: msgspec.json.encode(merged)}
+
+
+def _finished(present: Restoration | None, ended: Restoration) -> dict[str, bytes]:
+    """Another backup may have been recorded since the run began."""
+    if not (present and present.run) or present.origins[:1] != ended.origins[:1]:
+        return {}
+    finished = msgspec.structs.replace(present, run=ended.run)
+    return {} if finished == present else {RESTORED: msgspec.json.encode(finished)}
+
+
+def marked(lists: Lists) -> dict[RefName, bytes]:
+    """Returns the tag that marks a write of accounts and rights as part of the restore."""
+    present = restoration_of(lists)
+    if present is None or present.run is None:
+        return {}
+    counted = msgspec.structs.replace(present, writes=present.writes + 1)
+    return {RESTORED_TAG: msgspec.json.encode(counted)}
 
 
 def taken_over(lists: Lists, now_ms: int) -> dict[str, bytes]:

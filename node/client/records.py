@@ -189,24 +189,6 @@ def _pieces(patch: Patch | None) -> Iterator[Patch | None]:
     yield piece
 
 
-def is_begun(present: ShownRecord, wanted: ShownRecord) -> bool:
-    """Whether a record is exactly what some, but not all, of the requests that create ``wanted``
-    leave behind."""
-    written: Patch = {}
-    # ``patches.steps_of`` writes an owner's rules last.
-    rules_follow = "kind" in wanted and "protect" in wanted
-    patch: Patch = dict(wanted)
-    if rules_follow:
-        del patch["protect"]
-    pieces = list(_pieces(patch))
-    for piece in pieces if rules_follow else pieces[:-1]:
-        for field, value in (piece or {}).items():
-            written[field] = written[field] | value if field in written else value
-        if written == present:
-            return True
-    return False
-
-
 def _length(value: object) -> int:
     return len(json.dumps(value).encode())
 
@@ -268,11 +250,12 @@ def change(
     check_with: str,
     wikis: bool = True,
     basis: str = "",
+    key: str = "",
 ) -> bool:
     """Applies a patch and returns whether anything changed. ``failed`` and ``check_with`` are texts
     for error messages. Without ``wikis``, the wikis of the patched repositories do not follow. A
     patch that was computed from a record needs a ``basis``: see ``change_record``."""
-    answer = applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis)
+    answer = applied(url, patch, failed, check_with=check_with, wikis=wikis, basis=basis, key=key)
     return bool(answer.get("changed"))
 
 
@@ -308,6 +291,7 @@ def applied(
     check_with: str,
     wikis: bool = True,
     basis: str = "",
+    key: str = "",
 ) -> AccessChanged:
     """Like ``change``, but returns the answer.
     It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
@@ -319,6 +303,7 @@ def applied(
         check_with=check_with,
         if_committed={"changed": True},
         basis=basis,
+        key=key,
     )
     try:
         answer = attempt("/access" if wikis else "/access?wikis=false")

@@ -24,12 +24,14 @@ def awaits_takeover(url: str) -> bool:
     return state is not None and state["awaits_takeover"]
 
 
-def record_restoration(url: str, restoration: Restoration) -> bool:
+def record_restoration(
+    url: str, restoration: Restoration, failed: str = "nothing was restored"
+) -> bool:
     """Returns false if the cluster's release or level is too old for the record."""
     answer = request(url, "PUT", PATH, body=msgspec.to_builtins(restoration))
     if answer.status == 404 or answer.problem.get("type") == "/problems/upgrade-blocked":
         return False
-    answer.require("nothing was restored")
+    answer.require(failed)
     return True
 
 

@@ -2,8 +2,9 @@
 ``rights/fixes.py``."""
 
 from node.backup.folder.damage import DamageNotes
-from node.backup.restore import schedule
+from node.backup.restore import progress, schedule
 from node.backup.restore.rebuild import Rebuild
+from node.backup.restore.restored import RestoredRepositories
 from node.backup.restore.rights import Rights
 from node.backup.save import succession
 from node.backup.save.losses import Losses
@@ -86,6 +87,18 @@ _FIXES = (
         "continue_a_restore_after_a_new_token",
         "A rerun restores the missing rights although the cluster has changed.",
         replaced(Rights, "continues", property(lambda _: False)),
+    ),
+    _of_backups(
+        "restore-renamed",
+        "interrupt_each_write",
+        "A rerun finishes a renamed repository under its present name.",
+        replaced(RestoredRepositories, "renamed", lambda *_: {}),
+    ),
+    _of_backups(
+        "restore-same-backup",
+        "interrupt_each_write",
+        "A rerun finishes the backup that the cluster has recorded.",
+        replaced(progress, "number_to_finish", lambda *_: None),
     ),
     _of_backups(
         "restore-others",

@@ -12,7 +12,7 @@ from api.rest.answers import answer, at
 from api.rest.bodies import read_json
 from api.rest.parameters import only
 from node.answers.recovery import RestorationState
-from node.catalog.restoration import ORIGINS_MAX, Restoration
+from node.catalog.restoration import ORIGINS_MAX, Restoration, Run
 from node.config import Config
 from node.facade import Service
 from node.membership.upgrade import UpgradeRefused
@@ -29,6 +29,7 @@ class _Origin(msgspec.Struct, forbid_unknown_fields=True):
 class _Begin(_Origin):
     with_settings: bool = False
     earlier: Annotated[tuple[_Origin, ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
+    run: Run | None = None
 
 
 class RestorationRoutes:
@@ -71,4 +72,6 @@ def shown_restoration(found: Restoration | None) -> RestorationState:
     )
     if restoration.earlier:
         state["earlier"] = list(msgspec.to_builtins(restoration.earlier))
+    if restoration.run:
+        state["run"] = msgspec.to_builtins(restoration.run)
     return state

@@ -1,9 +1,9 @@
 """Decides which saved webhooks a restore may write.
 A hook must never pass to a repository that only shares a name."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 
-from node.access.hooks import PREFIX
+from node.access.hooks import OPERATOR, PREFIX
 from node.answers.records import ShownDeletion, ShownRecord
 
 
@@ -29,6 +29,24 @@ def with_present_names(
     for hook in hooks.values():
         hook["repos"] = list(dict.fromkeys(renamed.get(each, each) for each in hook["repos"]))
     return hooks
+
+
+def following(
+    records: Mapping[str, ShownRecord], names: Mapping[str, str], transferred: Collection[str]
+) -> dict[str, ShownRecord]:
+    """Returns the records, with the hooks as if they had existed while their repositories were
+    renamed. ``names`` maps saved names to present ones, or to an empty string if another repository
+    has taken the name. A hook follows a ``transferred`` repository only if a cluster admin has
+    created it. A hook that loses all its repositories is left out."""
+    result = dict(records)
+    for name, hook in with_present_names(records, names).items():
+        follows = hook["by"] == OPERATOR or records.get(hook["by"], {}).get("admin")
+        kept = [each for each in hook["repos"] if each and (follows or each not in transferred)]
+        if hook["repos"] and not kept:
+            del result[name]
+        else:
+            result[name] = {**hook, "repos": kept}
+    return result
 
 
 def fits(

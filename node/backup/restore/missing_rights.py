@@ -5,15 +5,21 @@ The cluster may be in use between an interrupted restore and its rerun. As with 
 So it keeps new tokens and grants, and does not bring back what was revoked in the meantime.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from functools import cache, partial
 from typing import Any
 
-from node.access.records import NAME_LISTS, Protection
-from node.answers.access import AccessLog
+from node.access.records import ACCESS_REPOSITORY, NAME_LISTS, Protection, tag_of
+from node.answers.access import AccessChange, AccessLog
 from node.answers.records import ShownRecord
+from node.backup.restore.restored import Renamed
+from node.backup.source import Source
+from node.catalog.restoration import RESTORED_TAG
 from node.client.patches import GIVING
-from node.client.records import Patch, is_begun, renames_in
+from node.client.records import Patch, renames_in
 from node.client.rest import get
+from node.client.restoration import restoration_at
+from node.protocol.model.ids import RefName
 
 Item = tuple[str, ...]
 """The path of a field in a record, of an entry in that field, or of a name in a rule."""
@@ -23,42 +29,66 @@ _KEYED_BY_OWNER = ("grants", "members")
 
 
 class MissingRights:
-    """Reads the access log. Raises ``CommandError`` and ``NodeSilent``."""
+    """Reads the access log. ``renamed`` are the restored repositories that have had other names.
+    Raises ``CommandError`` and ``NodeSilent``."""
 
     def __init__(
-        self, url: str, saved: Mapping[str, ShownRecord], present: Mapping[str, ShownRecord]
+        self,
+        source: Source,
+        saved: Mapping[str, ShownRecord],
+        present: Mapping[str, ShownRecord],
+        renamed: Iterable[Renamed],
     ) -> None:
+        self._source = source
+        self._restored_in = cache(partial(_restored_tags, source))
         self._saved = saved
         self._present = present
         self._renames = renames_in(present)
         self._had: dict[str, set[Item]] = {}
         """For each saved record that the log mentions, the saved items that it has had."""
         self._saved_items = {name: set(self._items(record)) for name, record in saved.items()}
-        self._restored: set[str] = set()
-        """The records that began with their saved content."""
+        self._created: dict[str, AccessChange] = {}
+        """The first change of each account and group."""
         self._unreadable: set[str] = set()
+        self._left: dict[str, list[tuple[float, str]]] = {}
+        """For each former name, the repositories that have left it, and by which version."""
+        for repository in renamed:
+            for name, until in repository.former:
+                self._left.setdefault(self._with_owner(name), []).append((until, repository.name))
 
         since: int | None = 0
         while since is not None:
-            answer = get(url, f"/access/log?since={since}")
+            answer = get(source.url, f"/access/log?since={since}")
             page = answer.require("the access log cannot be read", AccessLog)
             for change in page["changes"]:
-                owner, slash, rest = change["record"].partition("/")
-                name = self._present_name(owner) + slash + rest
-                if change.get("problem"):
-                    self._unreadable.add(name)
-                if name in saved:
-                    self._note(name, change["after"] or {})
+                self._note(change)
             since = page["next"]
 
     def own_owners(self) -> set[str]:
-        """Returns the accounts and groups that no restore has written. They may only share their
+        """Returns the accounts and groups that no restore has created. They may only share their
         names with saved ones."""
+        state = restoration_at(self._source.url)
+        is_restored = self._is_marked if state and "run" in state else self._began_as_saved
         return {
             name
             for name, record in self._present.items()
-            if record.get("kind") in ("user", "group") and name not in self._restored
+            if record.get("kind") in ("user", "group")
+            and not (name in self._created and is_restored(name))
         }
+
+    def _is_marked(self, name: str) -> bool:
+        created = self._created[name]
+        return tag_of(created["record"]) in self._restored_in(created["version"])
+
+    def _began_as_saved(self, name: str) -> bool:
+        """A restore below ``Feature.RESTORE_RUNS`` marks nothing, so the content must decide.
+        An owner's rules may have followed in a later write."""
+        first: Any = self._created[name]["after"] or {}
+        saved = self._saved.get(name)
+        if saved is None or _secrets(first) != _secrets(saved):
+            return False
+        differing = set(self._items(first)) ^ self._saved_items[name]
+        return all(field == "protect" for field, *_ in differing)
 
     def patch(self, name: str, wanted: Mapping[str, Any]) -> Patch | None:
         """Returns the merge patch with the parts of ``wanted`` that the record has never had, or
@@ -83,13 +113,21 @@ class MissingRights:
                 patch[field] = value
         return patch or None
 
-    def _note(self, name: str, record: Any) -> None:
+    def _note(self, change: AccessChange) -> None:
+        name = self._with_owner(change["record"])
+        later = [each for each in self._left.get(name, ()) if each[0] >= change["version"]]
+        if later:
+            _, name = min(later)
+        if change.get("problem"):
+            self._unreadable.add(name)
+        if "/" not in name:
+            self._created.setdefault(name, change)
+        if name not in self._saved:
+            return
+
         saved = self._saved[name]
+        record = change["after"] or {}
         items = set(self._items(record))
-        if name not in self._had:
-            is_whole = items == self._saved_items[name] and _secrets(record) == _secrets(saved)
-            if is_whole or is_begun(record, saved):
-                self._restored.add(name)
         if record.get("unfinished") != saved.get("unfinished"):
             items.discard(("unfinished",))  # this is the marker of the restore itself
         self._had.setdefault(name, set()).update(items & self._saved_items[name])
@@ -109,6 +147,21 @@ class MissingRights:
 
     def _present_name(self, owner: str) -> str:
         return self._renames.get(owner, owner)
+
+    def _with_owner(self, record: str) -> str:
+        owner, slash, rest = record.partition("/")
+        return self._present_name(owner) + slash + rest
+
+
+def _restored_tags(source: Source, version: int) -> set[RefName]:
+    """Returns the tags that a restore has written in this version of ``gitquorum/access``."""
+    found: set[RefName] = set()
+    for change in source.changes(ACCESS_REPOSITORY.key, version - 1, version):
+        for request in change.requests:
+            tags = {update.ref for update in request.updates}
+            if RESTORED_TAG in tags:
+                found |= tags
+    return found
 
 
 def _with_missing_names(

@@ -2,7 +2,7 @@
 records afterwards, and names the relations between repositories, which are never restored."""
 
 from collections.abc import Collection, Iterator, Mapping
-from typing import Any
+from typing import Any, cast
 
 from node.access.hooks import PREFIX, patterns_of
 from node.answers.records import ShownRecord, ShownRule
@@ -10,6 +10,7 @@ from node.backup.folder.backup_set import Backup
 from node.backup.restore.hooks import has_ended
 from node.catalog.recovery_edits import may_succeed
 from node.catalog.repositories import Lists
+from node.client.patches import GIVING
 from node.protocol.model.ids import RepoId
 
 _ENTRIES = {
@@ -35,6 +36,7 @@ _FLAGS = {
     "disabled": "disabled flag",
     "team": "team",
 }
+_GIVING = (*GIVING, "kind", "public", "internal", "writers_create", "admin")
 
 
 def omissions(
@@ -65,6 +67,25 @@ def omissions(
                 yield from _differences(name, record, present[name])
             else:
                 yield f"{record['kind']} {name}"
+
+
+def surplus(present: Mapping[str, ShownRecord], saved: Mapping[str, ShownRecord]) -> Iterator[str]:
+    """Yields the accounts, hooks and rights that are present, but were not saved like that."""
+    giving = {name: _giving(name, record) for name, record in present.items()}
+    yield from omissions(giving, saved, {name for name in giving if "/" in name}, accounts=True)
+    for name, record in sorted(present.items()):
+        saved_rules = saved.get(name, {}).get("protect", {})
+        # The rules of an unfinished restore are temporary.
+        rules = {} if "unfinished" in record else record.get("protect", {})
+        for pattern, rule in rules.items():
+            if rule != saved_rules.get(pattern):
+                yield f"{name}: protection of {pattern} ({_rule(rule)})"
+
+
+def _giving(name: str, record: ShownRecord) -> ShownRecord:
+    if name.startswith(PREFIX):
+        return record
+    return cast("ShownRecord", {field: each for field, each in record.items() if field in _GIVING})
 
 
 def relations(

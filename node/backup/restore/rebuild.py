@@ -2,7 +2,8 @@
 and uploads their large files. Branch protection is restored after each repository.
 
 Each repository starts a new history. It is created with an ``Idempotency-Key`` that names the
-snapshot, so a retry recognizes it. A retry adds only refs that have not been modified in the
+snapshot, so a retry recognizes it, also after a rename (``restored.py``).
+A retry adds only refs that have not been modified in the
 meantime. It never moves a ref or recreates a deleted ref.
 
 A repository that needs several requests has temporary refs until the last one
@@ -139,7 +140,9 @@ class Rebuild:
         progress = Progress(self._reporter)
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
-            name = RepoId(self._order.new_name.lower() or saved_name)
+            name = RepoId(self._order.new_name.lower() or self._rights.name_now(saved_name))
+            if name != saved_name and not self._order.new_name:
+                self._note_rename(saved_name, name)
             try:
                 written = self._one(self.ids[saved_name], name)
                 results = self._report.restored if written else self._report.existing
@@ -164,8 +167,10 @@ class Rebuild:
 
     def find_own(self) -> None:
         """Adds the repositories that an earlier attempt has created to ``own``. Writes nothing."""
-        for name, key in self.ids.items():
-            is_wanted = not is_system(name) and (not self._order.only or name in self._order.only)
+        only = self._order.only
+        for saved_name, key in self.ids.items():
+            is_wanted = not is_system(saved_name) and (not only or saved_name in only)
+            name = self._rights.name_now(saved_name)
             found = self._source.named(name) if is_wanted else None
             if found and self._source.creation(found).restored_from == self._saved_digest(key):
                 self.own[name] = key
@@ -239,11 +244,14 @@ class Rebuild:
             relation = self._identity.relation(self._backup, key, present)
             if relation in CONTINUING:
                 self._report.compared[name] = relation
-                self._report.left_out.append(
-                    f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME"
-                )
+                self._note_rename(name, new_name)
                 return True
         return False
+
+    def _note_rename(self, name: RepoId, new_name: RepoId) -> None:
+        self._report.left_out.append(
+            f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME"
+        )
 
     def _unfinished(
         self, key: RepoId, name: RepoId, found: Register | None, digest: str
@@ -360,6 +368,8 @@ class Rebuild:
         wanted = wanted_of(self._folder, self._backup, key)
         saved_name = self._backup.names.get(key, wanted.name)
         wanted = replace(wanted, name=self._order.new_name or self._rights.owners.moved(saved_name))
+        if found and wanted.name.lower() != name:
+            wanted = replace(wanted, name=name)  # it was renamed after an earlier attempt
         if wanted.name.lower() != name:
             other = self._free_name(RepoId(wanted.name.lower()))
             order = Order(self._order.number, (name,), other, self._order.trust_names)

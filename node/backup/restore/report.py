@@ -80,6 +80,8 @@ class Report:
     """The repositories whose saved rights were due, but may be those of another repository."""
     namesakes: set[str] = field(default_factory=set)
     """See ``Rights.namesakes``."""
+    surplus: list[str] = field(default_factory=list)
+    """The rights that the backup lacks, on a cluster that has received another one before."""
     has_outage: bool = False
     """Whether a repository has failed because something was unavailable."""
     restoration: RestorationState | None = None
@@ -94,6 +96,7 @@ class Report:
             "commands": list(dict.fromkeys(self.commands)),
             "rights": self.rights,
             "unconfirmed_rights": sorted(self.unconfirmed_rights),
+            "surplus_rights": self.surplus,
             "left_out": list(dict.fromkeys(self.left_out)),
             "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
         }
@@ -121,16 +124,31 @@ class Report:
             if self.commands
             else []
         )
+        surplus = [f"  {each}" for each in self.surplus]
+        if surplus:
+            surplus.insert(0, f"this cluster has rights that backup {self.number} lacks:")
         return "\n".join(
             [
                 summary,
                 *compared,
                 self.rights,
                 *listed(list(dict.fromkeys(self.left_out))),
+                *surplus,
                 *commands,
                 *filter(None, [takeover_advice(self.restoration)]),
             ]
         )
+
+    @property
+    def has_unwanted_rights(self) -> bool:
+        """After the takeover, the cluster's rights are its own."""
+        return bool(self.surplus and self.restoration and self.restoration["awaits_takeover"])
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether a rerun has nothing left to do."""
+        is_withheld = self.namesakes or self.unconfirmed_rights
+        return not (self.failed or self.lacking or is_withheld or self.has_unwanted_rights)
 
     def check(self) -> None:
         """Raises ``CommandError`` unless everything was restored."""
@@ -157,6 +175,12 @@ class Report:
                 "the backup could not confirm them. They are correct unless a repository was "
                 "erased and created again under its name. If none was, run the command above, "
                 "which overwrites all accounts, tokens and rights with the saved ones"
+            )
+        if self.has_unwanted_rights:
+            raise CommandError(
+                f"this cluster has rights that backup {self.number} lacks, because it has received "
+                "another backup before. The command above overwrites all saved accounts and "
+                "rights; remove the others yourself. To keep them all, take over"
             )
         if self.lacking:
             raise CommandError(

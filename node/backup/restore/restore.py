@@ -4,7 +4,8 @@ the cluster still lacks.
 
 Without ``--number``, the last backup is not the only one that counts. A nightly backup may have run
 since a loss, or since an interrupted restore, so the command also finishes such a restore, and
-restores the only copies that the last backup lists.
+restores the only copies that the last backup lists. On a new cluster, it finishes the backup that
+the cluster has recorded, and only mentions a newer one (``progress.py``).
 """
 
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
@@ -20,22 +21,22 @@ from node.backup.folder.backup_set import Backup, BackupSet, Damaged, OnlyCopy
 from node.backup.folder.choice import number_at
 from node.backup.folder.notes import Notes
 from node.backup.folder.opening import reading
+from node.backup.restore import progress
 from node.backup.restore.identity import CONTINUING, Identity, is_from
 from node.backup.restore.owners import Owners
 from node.backup.restore.rebuild import Rebuild, is_system
 from node.backup.restore.report import Order, Report
+from node.backup.restore.restored import RestoredRepositories
 from node.backup.restore.rights import Rights
 from node.backup.restore.schedule import missing_schedule, restore_schedule
-from node.backup.save.succession import earlier_origins
 from node.backup.source import Source
-from node.catalog.restoration import Restoration
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.records import repository_key
 from node.client.repositories import SELFCHECK_REPOSITORY, repository_name
 from node.client.rest import linearizable_reads
-from node.client.restoration import record_restoration, restoration_at
+from node.client.restoration import restoration_at
 from node.client.times import GivenTime
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import RepoId
@@ -80,19 +81,24 @@ def restoring(
     with linearizable_reads(), reading(path) as folder, closing(Source(url)) as source:
         if at:
             number = number_at(folder, at, reporter)
-        order = Order(number or folder.numbers()[-1], names, new_name or "", trust_names, accounts)
+        last = folder.numbers()[-1]
+        begun = None if number or only or accounts else progress.number_to_finish(source, folder)
+        order = Order(number or begun or last, names, new_name or "", trust_names, accounts)
         if order.number not in folder.numbers():
             raise CommandError(
                 f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
                 Exit.NOT_FOUND,
             )
-        run = RestoreRun(source, folder, Report(order.number), reporter, any_backup=number is None)
+        run = RestoreRun(source, folder, order, reporter, any_backup=number is None)
         with run.unreported:
             if accounts:
                 run.write_back(order, review)
             else:
                 run.restore_cluster(order)
+            if begun and begun != last:
+                run.mention_newer(order)
             yield run.report
+            run.record_end()
 
 
 class RestoreRun:
@@ -103,12 +109,12 @@ class RestoreRun:
         self,
         source: Source,
         folder: BackupSet,
-        report: Report,
+        order: Order,
         reporter: Reporter,
         *,
         any_backup: bool,
     ) -> None:
-        self.report = report
+        self.report = Report(order.number)
         self.unreported = ExitStack()
         """Holds the notes that mark this restore as interrupted.
         It counts as such until it has reported what it left out."""
@@ -117,11 +123,14 @@ class RestoreRun:
         self._reporter = reporter
         self._any_backup = any_backup
         self._identity = Identity(source, folder)
+        self._restored = RestoredRepositories(source, folder, self._identity, order.only)
         self._notes = Notes(folder)
         self._announced: set[int] = set()
         self._is_whole = False
         """Whether the operator has asked for everything. Single repositories may still come from
         earlier backups."""
+        self._covers_recorded = False
+        """Whether this run has covered the backup that the cluster's record names."""
 
     def restore_cluster(self, order: Order) -> None:
         self._is_whole = not order.only
@@ -149,7 +158,16 @@ class RestoreRun:
             raise self._absent(order, min(nowhere), rights.owners)
 
         if not order.only:
-            self._await_takeover(order.number, backup, rights)
+            self.report.restoration = progress.record_start(
+                self._source,
+                self._folder,
+                order.number,
+                backup,
+                rights,
+                self._reporter,
+                chosen=not self._any_backup,
+            )
+            self._covers_recorded = progress.is_recorded(self.report.restoration, backup)
             self._restore_schedule(backup)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
@@ -164,25 +182,34 @@ class RestoreRun:
             if self.report.restored and rights.continues and not rights.is_new:
                 self._reporter.warning(_TOKENS_ARE_BACK)
             self._compare_accounts(order.number, rights)
+            is_second = progress.follows_another(self.report.restoration, backup)
+            if is_second and not rights.same_cluster:
+                self._report_surplus(order.number, rights)
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
 
-    def _await_takeover(self, number: int, backup: Backup, rights: Rights) -> None:
-        """Holds a new cluster back before anything is restored to it, because this may be a
-        rehearsal."""
-        url = self._source.url
-        state = restoration_at(url)
-        is_announced = state and state["awaits_takeover"] and not state["backup"]  # by setup
-        is_recorded = state and (state["backup"], state["backup_at"]) == (number, backup.at)
-        if not (is_recorded or rights.same_cluster) and (is_announced or rights.replaces_another):
-            earlier = earlier_origins(self._source, self._folder, backup)
-            restoration = Restoration(backup.cluster_id, number, backup.at, earlier=earlier)
-            if not record_restoration(url, restoration):
-                self._reporter.warning(
-                    "this cluster is too old to record the restore; if it shares lfs_store with "
-                    "the original cluster, never run: gitquorum lfs prune --yes"
-                )
-        self.report.restoration = restoration_at(url)
+    def mention_newer(self, order: Order) -> None:
+        """Says that the run has finished an earlier backup than the last one."""
+        newer = replace(order, number=self._folder.numbers()[-1])
+        overwrite = replace(newer, trust_names=True, accounts=True)
+        self.report.left_out.append(
+            f"backup {newer.number}, which is newer than the one that this restore began with, so "
+            "access that was revoked in between works; to use it, run: "
+            f"{overwrite.command(self._folder)}; then: {newer.command(self._folder)}"
+        )
+
+    def record_end(self) -> None:
+        state = self.report.restoration
+        run = state.get("run") if state else None
+        is_due = run and not run["finished"] and self._covers_recorded
+        if state and is_due and self.report.is_finished:
+            progress.record_end(self._source, state, self._reporter)
+
+    def _report_surplus(self, number: int, rights: Rights) -> None:
+        self.report.surplus = list(rights.surplus())
+        if self.report.has_unwanted_rights:
+            order = Order(number, trust_names=True, accounts=True)
+            self.report.commands.append(order.command(self._folder))
 
     def _restore_schedule(self, backup: Backup) -> None:
         """It precedes the repositories, because a takeover may follow an interrupted restore."""
@@ -201,6 +228,11 @@ class RestoreRun:
         that one, because it is newer."""
         interrupted = self._notes.interrupted(request).keys() & self._folder.numbers()
         numbers = sorted(interrupted - {order.number})
+        state = restoration_at(self._source.url) if numbers and not order.only else None
+        if state and "run" in state and state["backup"] == order.number:
+            for number in numbers:  # the operator has turned to another backup since
+                self._note(replace(order, number=number), request)
+            return []
         for number in numbers:
             self._reporter.progress(f"finishing the interrupted restore of backup {number}")
             last, rights = self._open(order)
@@ -266,6 +298,7 @@ class RestoreRun:
             return
         if not rights.continues:
             return
+        self._covers_recorded = True
 
         rebuild = self._rebuild(order, backup, rights, finish=None)
         rebuild.find_own()
@@ -312,6 +345,7 @@ class RestoreRun:
                 self._folder,
                 backup,
                 self._identity,
+                restored=self._restored,
                 trust_names=order.trust_names,
                 moved=moved,
                 writes_back=order.accounts,

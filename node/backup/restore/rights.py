@@ -5,7 +5,8 @@ another person.
   to another person.
 - **A new cluster** gets the saved records. It has no repositories of its own, and at most one
   account: an admin, who is kept. Once the restore has begun, a rerun with the same backup adds
-  the rest, whatever was created in between (``missing_rights.py``).
+  the rest, whatever was created in between (``missing_rights.py``). A repository that was renamed
+  in between gets its rights under the new name, less those that a transfer removes.
 - **Any other cluster** keeps its records too. A repository is skipped if an account or group of
   that cluster would own it.
 
@@ -18,10 +19,12 @@ names.
 """
 
 import json
+import secrets
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
 from functools import cached_property
+from typing import TypeVar, cast
 
 from node.access import operators
 from node.access.basis import with_bases
@@ -40,19 +43,23 @@ from node.backup.folder.proof import value_of
 from node.backup.restore import hooks
 from node.backup.restore.identity import Identity, Relation, is_from
 from node.backup.restore.missing_rights import MissingRights
-from node.backup.restore.omissions import omissions
+from node.backup.restore.omissions import omissions, surplus
 from node.backup.restore.owners import Owners
 from node.backup.restore.protection import Protections, drop_unsupported_markers
+from node.backup.restore.restored import Renamed, RestoredRepositories
 from node.backup.source import Source
 from node.catalog.repositories import is_right
 from node.client import renames
 from node.client.errors import CommandError, Exit
-from node.client.patches import as_migrated, as_stored, difference, possible_of, steps_of
-from node.client.records import Patch, change, is_begun, records, renames_in
+from node.client.patches import GIVING, as_migrated, as_stored, difference, possible_of, steps_of
+from node.client.records import Patch, change, records, renames_in
 from node.client.rest import authorization, get
 from node.client.restoration import restoration_at
 from node.client.wording import some
 from node.protocol.model.ids import RepoId
+from node.protocol.model.names import RESTORE_KEY_PREFIX
+
+Value = TypeVar("Value")
 
 
 class Rights:
@@ -66,6 +73,7 @@ class Rights:
         backup: Backup,
         identity: Identity,
         *,
+        restored: RestoredRepositories | None = None,
         trust_names: bool = False,
         moved: tuple[str, str] | None = None,
         writes_back: bool = False,
@@ -110,13 +118,20 @@ class Rights:
         if writes_back and trust_names:
             self._unsure.clear()
         self._ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
+        found = restored.renamed(backup, self.owners) if restored else {}
+        self._copies: dict[str, Renamed] = {self.name_of(key): each for key, each in found.items()}
+        """The saved repositories that were restored, and then renamed."""
+        names_now = self._follow_copies()
         if moved is not None:
             self._move(*moved)
 
         self._removed = {
             name for name, record in self._saved.items() if record.get("kind") == "removed"
         }
-        possible, _ = possible_of(self._saved, self._saved.keys(), self._removed)
+        followed = hooks.following(self._saved, names_now, ())
+        due = followed if writes_back else self._after_transfers(names_now)
+        self._saved |= followed
+        possible, _ = possible_of(due, due.keys(), self._removed)
         tombstones = {name: self._saved[name] for name in self._removed}
         self._wanted = tombstones | as_migrated(as_stored(possible), self._present)
         self._keys_left_out = self._leave_out_taken_keys()
@@ -134,13 +149,33 @@ class Rights:
             for name, record in self._present.items()
             if record not in (self._wanted.get(name), written.get(name))
             and not self.protections.wrote(name)
-            and not is_begun(record, self._wanted.get(name, {}))
         }
         """The cluster's access records, except those that an earlier restore attempt wrote."""
 
+    def _follow_copies(self) -> dict[str, str]:
+        """Gives the saved records the names that their repositories have now, and returns those.
+        A record whose name one of these repositories has taken gets none."""
+        names = {each.name: "" for each in self._copies.values()}
+        names |= {name: each.name for name, each in self._copies.items()}
+        self._saved = _with_keys(self._saved, names)
+        self._ids = _with_keys(self._ids, names)
+        self._unsure = {RepoId(names.get(name, name)) for name in self._unsure}
+        return names
+
+    def _after_transfers(self, names_now: Mapping[str, str]) -> dict[str, ShownRecord]:
+        """Returns the saved records without what a transfer would have removed from them."""
+        transferred = {
+            each.name for each in self._copies.values() if each.was_transferred(self.owners)
+        }
+        due = hooks.following(self._saved, names_now, transferred)
+        for name in transferred & due.keys():
+            rest = {field: value for field, value in due[name].items() if field not in GIVING}
+            due[name] = cast("ShownRecord", rest)
+        return due
+
     def _move(self, saved_name: str, new_name: str) -> None:
         """Gives a saved record the name under which its repository is restored."""
-        old = self.owners.repository(saved_name)
+        old = self.name_now(self.owners.repository(saved_name))
         new = self.owners.chosen(new_name)
         saved = {name: record for name, record in self._saved.items() if name not in (old, new)}
         if old in self._saved:
@@ -174,15 +209,18 @@ class Rights:
     @property
     def has_saved_names(self) -> bool:
         """Whether this is a new cluster, on which every name means what it meant in the backup."""
-        return self.is_new or (self.continues and not self._strangers)
+        return not self._strangers if self.continues else self.is_new
 
     @cached_property
     def _strangers(self) -> set[str]:
         """The accounts and groups, other than admins, that were created since the restore began."""
         if not self._present:
             return set()
-        own = MissingRights(self._source.url, self._wanted, self._present).own_owners()
+        own = self._missing(self._present).own_owners()
         return {name for name in own if not self._present[name].get("admin")}
+
+    def _missing(self, present: Mapping[str, ShownRecord]) -> MissingRights:
+        return MissingRights(self._source, self._wanted, present, self._copies.values())
 
     @property
     def replaces_another(self) -> bool:
@@ -217,6 +255,10 @@ class Rights:
         this cluster."""
         return self.owners.repository(self._backup.key_of(key))
 
+    def name_now(self, name: RepoId) -> RepoId:
+        """Returns the present name of the repository that was restored under this one."""
+        return self._copies[name].name if name in self._copies else name
+
     def stranger(self, repository: str) -> str:
         """Returns the repository's owner on this cluster, if that account or group might not be the
         original owner."""
@@ -225,11 +267,10 @@ class Rights:
         record = self._present.get(owner)
         harmless = (
             self._same
-            or self.is_new
             or record is None
             or record.get("admin")
             or record["kind"] == "removed"
-            or (self.continues and owner not in self._strangers)
+            or (owner not in self._strangers if self.continues else self.is_new)
         )
         return "" if harmless or self._trust_names else owner
 
@@ -246,7 +287,7 @@ class Rights:
             return f"this cluster has {own} of its own, so no accounts or rights were restored"
 
         present = records(self._source.url)
-        missing = MissingRights(self._source.url, self._wanted, present)
+        missing = self._missing(present)
         namesakes = missing.own_owners() & self._saved.keys()
         admins = {name for name in namesakes if present[name].get("admin")}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
@@ -314,6 +355,7 @@ class Rights:
             check_with="gitquorum user list",
             wikis=False,
             basis=basis,
+            key=f"{RESTORE_KEY_PREFIX}{secrets.token_hex(16)}",
         )
 
     def follow_renames(self, restored: Iterable[str]) -> Iterator[tuple[str, str]]:
@@ -354,6 +396,20 @@ class Rights:
         present = records(self._source.url) if names and self._saved else {}
         differing = (name for name in names if self._wanted.get(name, {}) != present.get(name, {}))
         return list(filter(self._has_saved_repository, differing))
+
+    def surplus(self) -> Iterator[str]:
+        """Yields the rights that the cluster has and the backup lacks.
+        An admin that was not restored is the operator's own."""
+        if not self._saved:
+            return
+        present = records(self._source.url)
+        own = self._missing(present).own_owners()
+        others = {
+            name: record
+            for name, record in present.items()
+            if not (name in own and record.get("admin"))
+        }
+        yield from surplus(others, as_migrated(self._saved, present))
 
     def write_back(self, review: Review) -> str:
         """Replaces the cluster's accounts, groups, hooks and repository settings with the saved
@@ -555,6 +611,12 @@ def saved_records(folder: BackupSet, backup: Backup) -> dict[str, ShownRecord]:
                 blobs = objects.blobs([str(oid) for oid in keys.values()])
                 record[field] = dict(zip(keys, map(json.loads, blobs), strict=True))
     return saved
+
+
+def _with_keys(items: Mapping[str, Value], names: Mapping[str, str]) -> dict[str, Value]:
+    """Replaces the keys that are in ``names``, and drops those whose new name is empty."""
+    renamed = ((names.get(name, name), value) for name, value in items.items())
+    return {name: value for name, value in renamed if name}
 
 
 def _without_credentials(record: ShownRecord) -> ShownRecord:

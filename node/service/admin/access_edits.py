@@ -48,7 +48,7 @@ from node.access.records import (
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.state import AccessState
 from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
-from node.catalog import hook_edits, wiki_edits
+from node.catalog import hook_edits, restoration, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
@@ -184,16 +184,17 @@ class AccessEdits:
         basis: str = "",
         dry_run: bool = False,
         wikis: bool = True,
+        restores: bool = False,
     ) -> Edited:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the
         write. Without ``wikis``, the wikis of the patched repositories do not follow
         (``catalog/wiki_edits.py``). If the client gives the ``basis`` of its patch, this may raise
-        ``BasisChanged``."""
+        ``BasisChanged``. If a cluster admin ``restores`` a backup, the write is marked as such
+        (``catalog/restoration.py``)."""
 
         def attempt(names: Sequence[str]) -> Awaitable[Edited]:
-            return self._apply(
-                by, dict(zip(names, patch.values(), strict=True)), expect, basis, dry_run, wikis
-            )
+            renamed = dict(zip(names, patch.values(), strict=True))
+            return self._apply(by, renamed, expect, basis, dry_run, wikis, restores)
 
         return await self._under_present_names(by, list(patch), attempt)
 
@@ -224,6 +225,7 @@ class AccessEdits:
         basis: str,
         dry_run: bool,
         wikis: bool,
+        restores: bool,
     ) -> Edited:
         result = Edited()
         notes = list[str]()
@@ -263,7 +265,7 @@ class AccessEdits:
 
         names = [check_name(name) for name in patch] or [CLUSTER]
         needed = dict.fromkeys(names, right_for(self._access.state, by, patch))
-        outcome = await self.change(by, needed, wished, dry_run=dry_run)
+        outcome = await self.change(by, needed, wished, dry_run=dry_run, restores=restores)
         result.outcome = outcome and with_notes(outcome, notes)
         return result
 
@@ -470,7 +472,13 @@ class AccessEdits:
     # ------------------------------------------------------------ writing
 
     async def change(
-        self, by: Credential, needed: Needed, wished: Wished, *, dry_run: bool = False
+        self,
+        by: Credential,
+        needed: Needed,
+        wished: Wished,
+        *,
+        dry_run: bool = False,
+        restores: bool = False,
     ) -> Outcome | None:
         """Authorize and write an edit. Edits of one record are serialized. Only authorized clients
         may queue edits, and only a few each. Otherwise a client could block its own revocation by
@@ -482,7 +490,7 @@ class AccessEdits:
             async with AsyncExitStack() as stack:
                 for name in sorted(needed):
                     await stack.enter_async_context(self._turns.setdefault(name, asyncio.Lock()))
-                return await self._change_now(by, needed, wished, dry_run)
+                return await self._change_now(by, needed, wished, dry_run, restores)
 
     async def _client(self, by: Credential, needed: Needed) -> str:
         """Requires every right in ``needed``, and returns the client whose limits apply.
@@ -494,7 +502,7 @@ class AccessEdits:
         return client_of(who.name)
 
     async def _change_now(
-        self, by: Credential, needed: Needed, wished: Wished, dry_run: bool
+        self, by: Credential, needed: Needed, wished: Wished, dry_run: bool, restores: bool
     ) -> Outcome | None:
         for _ in range(TRIES):
             await self._access.require_fresh()
@@ -513,6 +521,8 @@ class AccessEdits:
             # The check has read other records, so serialize such edits (S3).
             if adds_unique(self._access.state, changed):
                 guards[KEYS_TAG] = secrets.token_hex().encode()
+            if restores and right_of(self._access.state, who, CLUSTER) >= Right.ADMIN:
+                guards |= restoration.marked(lists)
 
             for name, record in changed.items():
                 if "/" in name and name.endswith("."):

@@ -29,6 +29,8 @@ class Restorations:
         """Raises ``UpgradeRefused`` while some nodes might ignore the record."""
         who = await self._access.require(by, Right.ADMIN)
         feature = Feature.EARLIER_ORIGINS if restoration.earlier else Feature.TAKEOVERS
+        if restoration.run:
+            feature = Feature.RESTORE_RUNS
         refusal = feature.refusal("recording a restore", self._levels.current.active)
         if refusal:
             raise UpgradeRefused(refusal)

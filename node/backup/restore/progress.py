@@ -1,0 +1,94 @@
+"""Reads and writes a new cluster's record of the backup that is being restored to it
+(``catalog/restoration.py``). Below ``Feature.RESTORE_RUNS``, the record has no ``run``."""
+
+from contextlib import suppress
+
+from node.answers.recovery import RestorationState
+from node.backup.folder.backup_set import Backup, BackupSet, Damaged, backup_file
+from node.backup.restore.rights import Rights
+from node.backup.save.succession import earlier_origins
+from node.backup.source import Source
+from node.catalog.restoration import Restoration, Run
+from node.client.errors import CommandError
+from node.client.progress import Reporter
+from node.client.rest import NodeSilent
+from node.client.restoration import record_restoration, restoration_at
+from node.protocol.features import Feature
+
+
+def number_to_finish(source: Source, folder: BackupSet) -> int | None:
+    """Returns the backup with which an unfinished restore of "the last backup" has begun. Once the
+    cluster has added a backup of its own, that one comes first."""
+    state = restoration_at(source.url)
+    run = state.get("run") if state else None
+    if not (state and run) or run["finished"] or run["chosen"]:
+        return None
+    with suppress(Damaged):
+        last = folder.manifest(backup_file(folder.numbers()[-1]))
+        if state["taken_over_at"] and last.cluster_id == source.cluster_id:
+            return None
+    with suppress(Damaged):
+        if is_recorded(state, folder.manifest(backup_file(state["backup"]))):
+            return state["backup"]
+    return None
+
+
+def is_recorded(state: RestorationState | None, backup: Backup) -> bool:
+    if state is None or not state["backup"]:
+        return False
+    return (state["cluster_id"], state["backup_at"]) == (backup.cluster_id, backup.at)
+
+
+def follows_another(state: RestorationState | None, backup: Backup) -> bool:
+    """Whether the cluster may have rights from another backup of the same cluster."""
+    if state is None or not state["backup"] or state["cluster_id"] != backup.cluster_id:
+        return False
+    run = state.get("run")
+    return not is_recorded(state, backup) or bool(run and run["follows_another"])
+
+
+def record_start(
+    source: Source,
+    folder: BackupSet,
+    number: int,
+    backup: Backup,
+    rights: Rights,
+    reporter: Reporter,
+    *,
+    chosen: bool,
+) -> RestorationState | None:
+    """Holds a new cluster back before anything is restored to it, because this may be a rehearsal.
+    Returns the record."""
+    state = restoration_at(source.url)
+    if rights.same_cluster or (state and state["backup"] == number and is_recorded(state, backup)):
+        return state
+    awaits_takeover = bool(state and state["awaits_takeover"])
+    is_first = not (state and state["backup"])
+    has_run = bool(state and "run" in state)
+    is_announced = awaits_takeover and is_first  # by setup
+    is_switch = awaits_takeover and has_run and follows_another(state, backup)
+    if not (is_announced or is_switch or rights.replaces_another):
+        return state
+
+    run = None
+    # What a restore without a run has written is not marked, so it never gets one.
+    if has_run or (is_first and Feature.RESTORE_RUNS.allowed_at(source.level())):
+        run = Run(chosen=chosen, follows_another=is_switch)
+    earlier = earlier_origins(source, folder, backup)
+    restoration = Restoration(backup.cluster_id, number, backup.at, earlier=earlier, run=run)
+    if not record_restoration(source.url, restoration):
+        reporter.warning(
+            "this cluster is too old to record the restore; if it shares lfs_store with "
+            "the original cluster, never run: gitquorum lfs prune --yes"
+        )
+    return restoration_at(source.url)
+
+
+def record_end(source: Source, state: RestorationState, reporter: Reporter) -> None:
+    """The report has been delivered, and stays true if this write fails."""
+    run = Run(finished=True)
+    ended = Restoration(state["cluster_id"], state["backup"], state["backup_at"], run=run)
+    try:
+        record_restoration(source.url, ended, failed="the end of the restore is not recorded")
+    except (CommandError, NodeSilent) as error:
+        reporter.warning(f"{error}; run the command again")

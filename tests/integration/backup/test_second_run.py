@@ -1,0 +1,161 @@
+"""A second run of a restore reads from the cluster what the first one did."""
+
+import shutil
+from unittest.mock import patch
+
+import pytest
+
+from node.backup.restore.rebuild import Rebuild
+from node.backup.restore.rights import Rights
+from node.client.errors import CommandError
+from node.client.records import records
+from node.client.restoration import record_takeover, restoration_at
+from node.command.backup.backup import backup
+from node.command.backup.restore import restore
+from node.protocol.features import Feature
+from tests.integration.backup.test_continued import outage_in
+from tests.support.fakes.command_cluster import Recorder
+from tests.support.in_process.operated import operated
+
+pytestmark = pytest.mark.slow
+
+APP = "acme/app"
+WEB = "acme/web"
+TARGET = "https://ci.example.org"
+
+
+@pytest.fixture(scope="module")
+def folders(tmp_path_factory):
+    """Returns a folder with backup 1, and one that also has backup 2, which revokes access."""
+    top = tmp_path_factory.mktemp("original")
+    with operated(top / "node", hook_targets=(TARGET,)) as node:
+        node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group"}})
+        node.do("POST", "/repos", {"repo_id": "acme/draft"})
+        rename(node, "acme/draft", APP)
+        node.do("POST", "/repos", {"repo_id": WEB})
+        rights = {"grants": {"bob": "write"}, "public": True}
+        node.do("PATCH", "/access", {APP: rights, WEB: {"about": "web"}})
+        node.do("POST", "/hooks", {"name": "ci", "url": f"{TARGET}/ci", "repos": [APP]})
+        backup(node.url, top / "first", None, Recorder())
+        shutil.copytree(top / "first", top / "both")
+        node.do("PATCH", "/access", {"bob": None, APP: {"public": None}})
+        backup(node.url, top / "both", None, Recorder())
+    return top / "first", top / "both"
+
+
+@pytest.fixture
+def node(tmp_path):
+    with operated(tmp_path / "node", hook_targets=(TARGET,)) as node:
+        yield node
+
+
+@pytest.fixture(params=["recorded", "below level 8"])
+def is_recorded(request, monkeypatch):
+    if request.param != "recorded":
+        monkeypatch.setattr(Feature.RESTORE_RUNS, "level", 1000)
+    return request.param == "recorded"
+
+
+def rename(node, old, new):
+    node.do("POST", f"/repos/{old}/rename", {"to": new})
+
+
+def names(node):
+    listed = (each["repo_id"] for each in node.do("GET", "/repos")["repositories"])
+    return sorted(name for name in listed if not name.startswith("gitquorum/"))
+
+
+def restore_without_web(node, folder):
+    with outage_in(Rebuild, "_one", lambda name, _: name == WEB):
+        restore(node.url, folder, Recorder())
+
+
+def test_a_rerun_finishes_the_same_backup_and_mentions_the_newer_one(node, folders):
+    first, both = folders
+    restore_without_web(node, first)
+    result = restore(node.url, both, Recorder())
+    assert result["number"] == 1
+    assert result["restored"] == [WEB]
+    assert result["left_out"][-1].startswith("backup 2, which is newer")
+    assert restoration_at(node.url)["run"]["finished"]
+
+    with pytest.raises(CommandError, match="rights that backup 2 lacks"):
+        restore(node.url, both, Recorder())
+
+
+def test_the_rights_that_another_backup_lacks_are_named_until_they_are_withdrawn(
+    node, folders, is_recorded
+):
+    first, both = folders
+    restore_without_web(node, first)
+    for _ in range(2):
+        with pytest.raises(CommandError, match="rights that backup 2 lacks"):
+            restore(node.url, both, Recorder(), number=2 if is_recorded else None)
+
+    restore(node.url, both, Recorder(), number=2, trust_names=True, accounts=True)
+    assert restore(node.url, both, Recorder(), number=2)["surplus_rights"] == []
+    assert records(node.url)["bob"] == {"kind": "removed"}
+    assert APP not in records(node.url)
+
+
+def test_after_a_takeover_such_rights_are_only_named(node, folders):
+    first, both = folders
+    restore(node.url, first, Recorder())
+    record_takeover(node.url)
+    assert restore(node.url, both, Recorder())["surplus_rights"] == [
+        f"{APP}: public access",
+        f"{APP}: grant to bob (write)",
+        "user bob",
+    ]
+
+
+@pytest.mark.parametrize(("new", "grants"), [("acme/shop", {"bob": "write"}), ("legal/app", None)])
+def test_a_repository_that_has_moved_gets_its_rights_and_no_second_copy(
+    node, folders, is_recorded, new, grants
+):
+    first, _ = folders
+    with outage_in(Rights, "_write"):
+        restore(node.url, first, Recorder())
+    rename(node, APP, new)
+
+    assert restore(node.url, first, Recorder(), only=[APP])["restored"] == []
+    assert restore(node.url, first, Recorder())["restored"] == []
+    assert names(node) == sorted([new, WEB])
+    assert records(node.url)[new].get("grants") == grants
+    assert records(node.url)["hook:ci"]["repos"] == [new]
+
+
+def test_a_copy_does_not_stand_for_the_saved_repository(node, folders):
+    first, _ = folders
+    restore(node.url, first, Recorder(), only=[APP], as_="acme/copy")
+    rename(node, "acme/copy", "acme/kept")
+    assert restore(node.url, first, Recorder())["restored"] == [APP, WEB]
+    assert "acme/kept" not in records(node.url)
+
+
+def test_a_repository_that_takes_a_saved_name_does_not_get_its_settings(node, folders):
+    first, _ = folders
+    with outage_in(Rebuild, "_one", lambda name, _: name == "acme/draft"):
+        restore(node.url, first, Recorder())
+    rename(node, WEB, APP)
+    with pytest.raises(CommandError, match="1 repository is not restored"):
+        restore(node.url, first, Recorder())
+    assert names(node) == [APP]
+    assert records(node.url)[APP] == {"about": "web"}
+
+
+def test_an_account_that_only_looks_like_the_saved_one_is_not_taken_for_it(node, folders):
+    first, _ = folders
+    with outage_in(Rights, "_write"):
+        restore(node.url, first, Recorder())
+    node.do("PATCH", "/access", {"bob": {"kind": "user"}})
+    with pytest.raises(CommandError, match="the rights of bob are not restored"):
+        restore(node.url, first, Recorder())
+
+
+def test_a_restore_that_began_below_level_8_is_finished_above_it(node, folders):
+    first, _ = folders
+    with patch.object(Feature.RESTORE_RUNS, "level", 1000):
+        restore_without_web(node, first)
+    assert restore(node.url, first, Recorder())["restored"] == [WEB]
+    assert "run" not in restoration_at(node.url)
