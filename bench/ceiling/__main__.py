@@ -1,8 +1,8 @@
 """Measures what limits a node on a large machine: ``python -m bench.ceiling BARE BARE``.
 
 Each round runs every case against a node and Gitea, which take turns to go first. The table has
-medians in milliseconds, for one request or for 100 MB. From six rounds on, ratios have their 95%
-interval. Standard error shows the rows so far. The benchmark needs Linux and idle cores.
+medians in milliseconds, for one request, one file or 100 MB. From six rounds on, ratios have their
+95% interval. Standard error shows the rows so far. The benchmark needs Linux and idle cores.
 
   Loop          CPU time of the event loop of the node that the client uses
   Peer's loop   the same for the busiest other node
@@ -25,13 +25,17 @@ from pathlib import Path
 
 from bench.ceiling.rows import HEADER, WRITE_SETTLE_S, AgainstGitea, BesideDownloads
 from bench.ceiling.servers import Servers, running
-from bench.ceiling.workloads import DOWNLOADS_AT_ONCE, Clients
+from bench.ceiling.workloads import ASSET_BYTES, ASSETS, DOWNLOADS_AT_ONCE, GIGABIT, Clients
 from bench.large.servers import Plain
 from bench.real.ratios import TURNS_MIN
 from tests.support.cluster.lab import machine
 
 CLONES = ("clone", "ssh", "forwarded-clone")
-OTHERS = ("download", "eight", "forwarded-download", "upload", "poll", "api", "push", "beside")
+DOWNLOADS = ("download", "eight", "forwarded-download")
+UPLOADS = ("upload", "gigabit")
+OTHERS = (*DOWNLOADS, *UPLOADS, "poll", "api", "push", "beside")
+SMALL_FILES = ("assets-up", "assets-down")
+ALL = CLONES + OTHERS + SMALL_FILES
 
 Row = AgainstGitea | BesideDownloads
 
@@ -49,6 +53,8 @@ def main() -> None:
             cases += _clones(servers, clients, options.histories)
         if set(OTHERS) & set(options.only):
             cases += _others(servers, clients)
+        if set(SMALL_FILES) & set(options.only):
+            cases += _small_files(servers, clients)
         rows = [row for name, row in cases if name in options.only]
         servers.wait_idle()
         for number in range(1, options.rounds + 1):
@@ -67,12 +73,12 @@ def _options() -> argparse.Namespace:
     )
     add = parser.add_argument
     add("histories", nargs="*", type=Path, metavar="BARE", help="a repository to clone")
-    add("--only", nargs="+", choices=CLONES + OTHERS, help="default: all; without BARE, no clones")
+    add("--only", nargs="+", choices=ALL, help="default: all; without BARE, no clones")
     add("--rounds", type=int, default=TURNS_MIN)
     add("--gitea", default="gitea", help="the program")
     options = parser.parse_args()
     if not options.only:
-        options.only = CLONES + OTHERS if options.histories else OTHERS
+        options.only = ALL if options.histories else OTHERS + SMALL_FILES
     if set(CLONES) & set(options.only) and not options.histories:
         parser.error("clones need a repository")
     if not 1 <= options.rounds <= 50:
@@ -106,10 +112,20 @@ def _others(servers: Servers, clients: Clients) -> Iterator[tuple[str, Row]]:
     yield "eight", row(f"{case}, {DOWNLOADS_AT_ONCE} at once", at_once)
     yield "forwarded-download", row(f"{case}, forwarded", clients.downloads, ours=at.forwarder)
     yield "upload", row("100 MB of an upload", clients.uploads, settle_s=WRITE_SETTLE_S)
+    limited = partial(clients.uploads, rate=GIGABIT)
+    yield "gigabit", row("100 MB of an upload, at a gigabit", limited, settle_s=WRITE_SETTLE_S)
     yield "poll", row("`git ls-remote`", clients.polls)
     yield "api", row("An API request", clients.api_requests)
     yield "push", row("A small push", clients.pushes, settle_s=WRITE_SETTLE_S)
     yield "beside", BesideDownloads(clients, at.voter)
+
+
+def _small_files(servers: Servers, clients: Clients) -> Iterator[tuple[str, Row]]:
+    at = servers.create("assets")
+    row = partial(AgainstGitea, ours=at.voter, gitea=at.gitea)
+    case = f"One of {ASSETS:,} files of {ASSET_BYTES // 1000} kB"
+    yield "assets-up", row(f"{case}, uploaded", clients.asset_uploads, settle_s=WRITE_SETTLE_S)
+    yield "assets-down", row(f"{case}, fetched", clients.asset_fetches)
 
 
 if __name__ == "__main__":

@@ -23,7 +23,7 @@ RAMP_UP_S = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Sample:
-    """The cost of one request, or of 100 MB."""
+    """The cost of one request, of one file, or of 100 MB."""
 
     time_ms: float
     loop_ms: float
@@ -59,10 +59,10 @@ class AgainstGitea:
             self._case,
             f"{median(loop):.1f}",
             f"{median(each.peer_loop_ms for each in self._ours):.1f}",
-            f"{median(each.server_ms for each in self._ours):,.0f}",
-            f"{median(gitea):,.0f}",
+            _ms(median(each.server_ms for each in self._ours)),
+            _ms(median(gitea)),
             _ratio(gitea, loop),
-            f"{median(times):,.0f}",
+            _ms(median(times)),
             _ratio(times, [each.time_ms for each in self._gitea]),
             f"{1000 / median(loop):.1f}",
         )
@@ -110,6 +110,10 @@ def _sample(at: Endpoint, work: Work, settle_s: float) -> Sample:
 def _main_thread_s(pid: int) -> float:
     """The scheduler counts nanoseconds, whereas ``stat`` counts steps of 10 ms."""
     return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+
+def _ms(value: float) -> str:
+    return f"{value:.1f}" if value < 10 else f"{value:,.0f}"
 
 
 def _ratio(own: list[float], other: list[float]) -> Comparison:

@@ -1,11 +1,13 @@
-"""What the clients do. They are stock git, curl and ssh, and each request has a new connection.
+"""What the clients do. They are stock git, git-lfs, curl and ssh.
+Only git-lfs reuses its connections.
 
 As in ``bench.rounds``, a workload is a generator that prepares a round, and yields the work that is
-timed. The work returns its amount: a number of requests, or of 100 MB.
+timed. The work returns its amount: a number of requests or files, or of 100 MB.
 """
 
 import os
 import shlex
+import shutil
 import subprocess
 import tempfile
 import threading
@@ -31,6 +33,10 @@ REQUESTS = 24
 REQUESTS_AT_ONCE = 4
 PUSHES = 5
 DOWNLOADS_AT_ONCE = 8
+GIGABIT = "119M"
+"""The speed of a gigabit link, in curl's notation."""
+ASSETS = 1000
+ASSET_BYTES = 50_000
 TIMEOUT_S = 300
 
 Work = Callable[[], float]
@@ -125,9 +131,9 @@ class Clients:
 
     # ------------------------------------------------------------ large files
 
-    def uploads(self, at: Endpoint) -> Iterator[Work]:
+    def uploads(self, at: Endpoint, rate: str = "0") -> Iterator[Work]:
         while True:
-            yield partial(self._upload, at, self._change_file())
+            yield partial(self._upload, at, self._change_file(), rate)
 
     def downloads(self, at: Endpoint, at_once: int = 1) -> Iterator[Work]:
         def download() -> float:
@@ -166,15 +172,54 @@ class Clients:
         os.sync()
         return digest.hexdigest()
 
-    def _upload(self, at: Endpoint, oid: str) -> float:
+    def _upload(self, at: Endpoint, oid: str, rate: str = "0") -> float:
         size = "" if at.peer_pids else f"/{FILE_BYTES}"  # only Gitea's URL has the size
-        self._curl("--upload-file", str(self._file), f"{at.remote}/info/lfs/objects/{oid}{size}")
+        url = f"{at.remote}/info/lfs/objects/{oid}{size}"
+        self._curl("--limit-rate", rate, "--upload-file", str(self._file), url)
         return FILE_BYTES / UNIT_BYTES
 
     def _download(self, at: Endpoint) -> float:
         size_bytes = self._curl(f"{at.remote}/info/lfs/objects/{self._stored}")
         assert size_bytes == FILE_BYTES
         return size_bytes / UNIT_BYTES
+
+    # ------------------------------------------------------------ many small files
+
+    def asset_uploads(self, at: Endpoint) -> Iterator[Work]:
+        while True:
+            with self._assets(at) as copy:
+                yield partial(self._lfs, copy, "push", "--all")
+
+    def asset_fetches(self, at: Endpoint) -> Iterator[Work]:
+        with self._assets(at) as copy:
+            self._lfs(copy, "push", "--all")
+            objects = copy / ".git/lfs/objects"
+            while True:
+                shutil.rmtree(objects)
+                os.sync()
+                yield partial(self._lfs, copy, "fetch")
+                assert len(list(objects.glob("*/*/*"))) == ASSETS
+
+    @contextmanager
+    def _assets(self, at: Endpoint) -> Iterator[Path]:
+        """Provides a repository with new files in Git LFS, as in a game or a set of images."""
+        copy = Path(tempfile.mkdtemp(dir=self._folder))
+        git = partial(self._run, "git", "-C", str(copy))
+        git("init", "--quiet", "--initial-branch=main")
+        git("remote", "add", "origin", at.remote)
+        git("lfs", "install", "--local")
+        git("lfs", "track", "*.bin")
+        for number in range(ASSETS):
+            (copy / f"{number}.bin").write_bytes(os.urandom(ASSET_BYTES))
+        git("add", ".")
+        git("commit", "--quiet", "--message=Add the assets")
+        os.sync()
+        yield copy
+        shutil.rmtree(copy)
+
+    def _lfs(self, copy: Path, *arguments: str) -> float:
+        self._run("git", "-C", str(copy), "lfs", *arguments, "origin", "main")
+        return ASSETS
 
     # ------------------------------------------------------------ programs
 

@@ -20,6 +20,7 @@ from tests.support.waiting import wait
 INI = """
 [server]
 HTTP_ADDR = 127.0.0.1
+DOMAIN = 127.0.0.1
 HTTP_PORT = {port}
 START_SSH_SERVER = true
 BUILTIN_SSH_SERVER_USER = git
