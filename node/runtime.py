@@ -130,6 +130,7 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
+from node.service.lfs.usage import LfsUsage
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
@@ -738,6 +739,16 @@ class GitServices:
         )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
 
+        self.metadata = MetadataStore(
+            env=env,
+            storage=storage,
+            distributor=distributor,
+            contents=self.contents,
+            reads=reads,
+            writes=writes,
+            access=access,
+            quotas=quotas,
+        )
         self.pushes = Pushes(
             env=env,
             storage=storage,
@@ -749,16 +760,7 @@ class GitServices:
             writes=writes,
             quotas=quotas,
             files=self.lfs,
-        )
-        self.metadata = MetadataStore(
-            env=env,
-            storage=storage,
-            distributor=distributor,
-            contents=self.contents,
-            reads=reads,
-            writes=writes,
-            access=access,
-            quotas=quotas,
+            usage=LfsUsage(self.metadata, self.contents),
         )
         statuses = RequiredStatuses(reads, self.metadata, access)
         self.protector = Protector(env.config, storage.journal, replicas, access, statuses)
@@ -925,7 +927,7 @@ def _client_service(
     writer = admin.writer
     edits = admin.edits
     names = admin.names
-    locks = LockService(env, reads, writes, access)
+    locks = LockService(env, reads, writes, access, contents)
     hooks = HookService(env.clock, journal.levels, access, edits, placement.hooks)
     return Service(
         status=health.status,

@@ -26,6 +26,12 @@ PAGE = 1000
 
 class _LockRequest(msgspec.Struct, frozen=True):
     path: str
+    ref: Any = None
+    """The client's branch, as ``{"name": "refs/heads/main"}``. Any other value is ignored."""
+
+    @property
+    def branch(self) -> str:
+        return str(self.ref.get("name", "")) if isinstance(self.ref, dict) else ""
 
 
 class _Unlock(msgspec.Struct, frozen=True):
@@ -41,11 +47,15 @@ class _Page(msgspec.Struct, frozen=True):
 
 async def lock(call: Call) -> None:
     await call.admit(Right.WRITE)
-    path = (await call.json(_LockRequest)).path
+    asked = await call.json(_LockRequest)
     await call.newest_register()
-    outcome, found = await call.service.locks.lock(call.name, path, by=call.by)
+    outcome, found = await call.service.locks.lock(
+        call.name, asked.path, by=call.by, branch=asked.branch
+    )
     if outcome.kind is OutcomeKind.REJECTED and found is not None:
         message = f"{call.service.locks.holder_of(found)} has locked it"
+        if found.path != asked.path:
+            message += f" as {found.path}"
         await call.answer({"lock": _shown(call, found), "message": message}, HTTPStatus.CONFLICT)
         return
     call.committed(outcome)

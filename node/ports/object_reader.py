@@ -71,9 +71,10 @@ class ObjectReader(Protocol):
 @dataclass(frozen=True, slots=True)
 class Export:
     """Describes a download: a file's content, or a commit's patch, time or archive.
-    Archive paths get ``prefix``."""
+    Archive paths get ``prefix``. An ``entry`` is what ``git cat-file --batch-check`` says about
+    ``oid``, which has the form ``COMMIT:PATH``."""
 
-    form: Literal["blob", "patch", "time", "tar", "tar.gz", "zip"]
+    form: Literal["blob", "entry", "patch", "time", "tar", "tar.gz", "zip"]
     oid: str
     prefix: str = ""
     register: Register | None = None

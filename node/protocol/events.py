@@ -108,6 +108,9 @@ class Submitted:
     searched_to: int | None = None
     """The version up to which history lacks the request's idempotency key.
     A later change with that key rejects the request (D6)."""
+    distinct_paths: frozenset[str] = frozenset()
+    """For a lock, the other spellings of its path that name other files.
+    A lock on any further spelling rejects the request (L8)."""
     tries: int = 1
     """The number of the request's next attempt.
     It exceeds 1 if another node has already proposed the request (C6)."""

@@ -21,6 +21,7 @@ from node.protocol.model.change import (
     Request,
 )
 from node.protocol.model.ids import NodeId, RefName, TxnId
+from node.protocol.model.lock_paths import other_spelling
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Draft
 from node.protocol.model.register import Register
@@ -207,6 +208,9 @@ def _form_alone(register: Register, draft: Draft, pending: Pending, batch: Batch
     change = _change(register, asked.kind, (request,), asked.name)
     needs_check = asked.kind in MAINTENANCE or asked.kind is ChangeKind.LOCK
     reason = register.refuses(change) if needs_check else None
+    lock = request.lfs.locks if request.lfs else None
+    if lock and other_spelling(lock.path, register.locks, asked.distinct_paths):
+        reason = reason or "it is locked already, with another spelling"
     if reason:
         batch.rejected.append((pending, reason))
     else:

@@ -7,37 +7,79 @@ from node.access.rules import Credential, Decision, Right, Ruling, Who, holder_o
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import RefName
 from node.protocol.model.lfs import LfsUpdate, Lock
+from node.protocol.model.lock_paths import other_spelling
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
+from node.service.read.contents import RepositoryContents
+from node.service.read.paths import file_at
 from node.service.read.reads import Consistency, Reads
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
+SPELLINGS_MAX = 8
+"""How many other spellings of one path may be locked."""
+
 
 class LockService:
-    def __init__(self, env: Environment, reads: Reads, writes: Writes, access: Access) -> None:
+    def __init__(
+        self,
+        env: Environment,
+        reads: Reads,
+        writes: Writes,
+        access: Access,
+        contents: RepositoryContents,
+    ) -> None:
         self._env = env
         self._reads = reads
         self._writes = writes
         self._access = access
+        self._contents = contents
 
     async def lock(
-        self, name: RepositoryName, path: str, *, by: Credential
+        self, name: RepositoryName, path: str, *, by: Credential, branch: str = ""
     ) -> tuple[Outcome, Lock | None]:
-        """Locks a path.
-        Returns the outcome with the new lock, or REJECTED with the conflicting lock."""
+        """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting
+        lock. A lock on another spelling conflicts, unless the default branch or the ref ``branch``
+        has both files (L8)."""
+        distinct = frozenset[str]()
+        while True:
+            outcome, lock = await self._submit_lock(name, path, by, distinct)
+            if outcome.kind is not OutcomeKind.REJECTED:
+                return outcome, lock
+            register = await self._reads.read(name, Consistency.LINEARIZABLE)
+            other = other_spelling(path, register.locks, distinct)
+            if other is None or path in register.locks:
+                return outcome, register.locks.get(path)
+            has_room = len(distinct) < SPELLINGS_MAX
+            if not (has_room and await self._has_both(register, branch, path, other)):
+                return outcome, register.locks[other]
+            distinct |= {other}
+
+    async def _submit_lock(
+        self, name: RepositoryName, path: str, by: Credential, distinct: frozenset[str]
+    ) -> tuple[Outcome, Lock]:
         admit = partial(self._admit, by, Right.WRITE, name)
         who = await admit()
         txn = self._env.entropy.txn_id()
         at_ms = self._env.clock.wall_ms()
         lock = Lock(txn, path, holder_of_locks(who), at_ms)
         request = Request(txn, who.name, self._env.config.me, at_ms, lfs=LfsUpdate(locks=lock))
-        outcome = await self._writes.submit(WriteRequest(ChangeKind.LOCK, name, request, admit))
-        if outcome.kind is OutcomeKind.REJECTED:
-            return outcome, (await self._reads.read(name, Consistency.LINEARIZABLE)).locks.get(path)
-        return outcome, lock
+        write = WriteRequest(ChangeKind.LOCK, name, request, admit, distinct_paths=distinct)
+        return await self._writes.submit(write), lock
+
+    async def _has_both(self, register: Register, branch: str, path: str, other: str) -> bool:
+        refs = {register.head}
+        if branch.startswith("refs/heads/"):
+            refs.add(RefName(branch))
+        for commit in {register.refs[ref].oid for ref in refs if ref in register.refs}:
+            find = partial(file_at, self._contents, register, commit)
+            if await find(path) and await find(other):
+                return True
+        return False
 
     async def unlock(
         self, name: RepositoryName, lock: Lock, *, by: Credential, force: bool

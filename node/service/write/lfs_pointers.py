@@ -1,6 +1,6 @@
 """Finds LFS pointers in a push that refer to missing files (L4). A repository that has ever stored
-a large file refuses such a push. Any other repository accepts the push with a warning, because the
-files may be uploaded later."""
+a file of Git LFS refuses such a push. Any other repository accepts the push with a warning, because
+the files may be uploaded later, or be kept elsewhere."""
 
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
@@ -33,6 +33,13 @@ class Adopter(Protocol):
 
     @property
     def availability(self) -> FileAvailability: ...
+
+
+class Usage(Protocol):
+    """Tells the files of Git LFS from release assets.
+    ``service/lfs/usage.py`` implements this protocol."""
+
+    async def keeps_files_here(self, register: Register) -> bool: ...
 
 
 def looks_like_a_move(

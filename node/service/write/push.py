@@ -60,6 +60,7 @@ from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals
 from node.service.write.lfs_pointers import (
     Adopter,
+    Usage,
     lacking_files,
     looks_like_a_move,
     refusal,
@@ -128,6 +129,7 @@ class Pushes:
         writes: Writes,
         quotas: QuotaService,
         files: Adopter,
+        usage: Usage,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -139,6 +141,7 @@ class Pushes:
         self._writes = writes
         self._quotas = quotas
         self._files = files
+        self._usage = usage
 
     async def run(self, request: PushRequest, pusher: Pusher) -> Outcome:
         """Runs a push. The sender must already have passed the first access check.
@@ -343,7 +346,7 @@ class Pushes:
             await self._complete(push, quarantine)
 
         push.lacking = await self._lacking_files(push, quarantine)
-        if push.lacking and push.has_files:
+        if push.lacking and await self._requires_files(push):
             reason = refusal(push.lacking) + push.revalidation.lag_note
             if not push.updates:
                 return _rejected(push.txn, {}, reason)
@@ -393,6 +396,10 @@ class Pushes:
                 raise
             # Skipping the warning is harmless: ``lfs/missing.py`` still reports the files.
             return set()
+
+    async def _requires_files(self, push: _Push) -> bool:
+        register = (await self._replicas.get(push.request.name.key)).register
+        return push.has_files and await self._usage.keeps_files_here(register)
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
         """Extends the pack with the unreachable objects that the push needs, because a garbage

@@ -31,6 +31,7 @@ class WriteRequest:
     after: int | None = None
     judged_head: RefName | None = None
     searched_to: int | None = None
+    distinct_paths: frozenset[str] = frozenset()
     tries: int = 1
     list_version: int | None = None
     """Only for the node's own writes.

@@ -596,6 +596,7 @@ class Writes:
             judged_head=write.judged_head,
             list_version=list_version,
             searched_to=write.searched_to,
+            distinct_paths=write.distinct_paths,
             tries=write.tries,
         )
 

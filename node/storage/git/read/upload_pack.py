@@ -135,6 +135,9 @@ async def export(
         arguments = _log_arguments(wanted)
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
+    elif wanted.form == "entry":
+        arguments = ["cat-file", "--batch-check"]
+        request = f"{wanted.oid}\n".encode()
     elif wanted.form == "time":
         arguments = ["log", "-1", "--format=%ct", wanted.oid, "--"]
     elif wanted.form == "patch":
