@@ -34,13 +34,13 @@ CONNECTIONS = {
     "quick": 64,
     "bulk": 16,
     "delegate": 64,
-    "stage-file": 48,
+    "stage-file": 144,
     "download": 16,
-    "download-file": 48,
+    "download-file": 144,
     "large": 64,
     PROBES: 16,
 }
-"""The size of each pool."""
+"""The size of each pool. Those for files have room for all uploads that a node admits."""
 _DOWNLOADS = ("download", "download-file")
 _POOLS = {
     "stage": "bulk",
@@ -48,6 +48,7 @@ _POOLS = {
     "make-copy": "bulk",
     "delegate": "delegate",
     "stage-file": "stage-file",
+    "store-files": "stage-file",
     "snapshot": "large",
     "acceptor-records": "large",
     "uploads": "large",

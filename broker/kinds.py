@@ -108,6 +108,7 @@ DIRECT_REPLIES = (
 DIRECT_REQUESTS = (
     Kind(m.Stage, "stage", 1 * _MIB, ("staged",)),
     Kind(m.StageFile, "stage-file", 16 * _KIB, ("staged",)),
+    Kind(m.StoreFiles, "store-files", 2 * _MIB, ("staged",)),
     Kind(m.Keepalives, "keepalives", 1 * _MIB, ("keepalives-seen",)),
     Kind(m.Ping, "ping", 96 * _KIB, ("pong",)),
     Kind(m.LinkProbe, "link-probe", 272 * _KIB, ("link-report",)),

@@ -22,10 +22,11 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
-from node.service.read.reads import Consistency
+from node.service.read.reads import Bounded, Consistency
 
 MEDIA_TYPE = b"application/vnd.git-lfs+json"
 JSON_BYTES_MAX = 256 * 1024
+RECENT_S = 1.0
 
 T = TypeVar("T")
 
@@ -62,6 +63,18 @@ class Call:
         An old copy may list a file that is gone, or lack a lock."""
         fresh = replace(reads.freshness(self.exchange), consistency=Consistency.LINEARIZABLE)
         return await reads.read(self.service, self.exchange, self.name, fresh)
+
+    async def recent_register(self) -> Register:
+        """Like ``newest_register``, but reuses a majority's answer from the last ``RECENT_S``.
+        It suits a write whose vote checks all that must not be outdated."""
+        fresh = replace(reads.freshness(self.exchange), consistency=Bounded(RECENT_S))
+        try:
+            register = await reads.read(self.service, self.exchange, self.name, fresh)
+        except RepositoryAbsent:
+            return await self.newest_register()
+        finally:
+            self.exchange.consistency = Consistency.LINEARIZABLE  # as the write will be
+        return register
 
     async def json(self, shape: type[T]) -> T:
         """Decodes the body. The LFS media type is required, so that a cross-site HTML form cannot

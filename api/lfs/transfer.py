@@ -14,6 +14,7 @@ from api.ranges import UNTRUSTED
 from node.access.rules import Right
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.service.lfs.small_uploads import is_small
 
 
 async def upload(call: Call, sha256: str) -> None:
@@ -26,7 +27,7 @@ async def upload(call: Call, sha256: str) -> None:
 
     file = LargeFile(Digest(sha256), int(length))
     async with aclosing(exchange.body.pieces(file.size_bytes, "the file")) as pieces:
-        register = await call.newest_register()
+        register = await (call.recent_register() if is_small(file) else call.newest_register())
         outcome = await call.service.files.upload(
             register, file, pieces, by=call.by, restores=exchange.claims_restore
         )

@@ -69,6 +69,7 @@ from node.protocol.messages import (
     Staged,
     StageFile,
     Status,
+    StoreFiles,
     Summaries,
     SummaryPage,
     Transaction,
@@ -92,6 +93,7 @@ GUARDED = (
     Summaries,
     Stage,
     StageFile,
+    StoreFiles,
     Transaction,
     PushQuery,
     Download,
@@ -394,7 +396,7 @@ class Peers:
     ) -> SnapshotPage: ...
     @overload
     async def request(
-        self, to: NodeId, message: Stage | StageFile, *, timeout_s: float
+        self, to: NodeId, message: Stage | StageFile | StoreFiles, *, timeout_s: float
     ) -> Staged: ...
     @overload
     async def request(

@@ -1,7 +1,15 @@
 """Storage for large files: this node's disk, or a bucket.
 A node keeps each file once, for all repositories."""
 
-from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Collection, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Collection,
+    Mapping,
+    Sequence,
+)
 from contextlib import AbstractAsyncContextManager, AbstractContextManager, aclosing, suppress
 from typing import Protocol
 
@@ -55,6 +63,11 @@ class FileStore(Protocol):
         ...
 
     async def begin(self, file: LargeFile) -> IncomingFile: ...
+
+    async def put(self, files: Mapping[LargeFile, bytes]) -> None:
+        """Stores small files together, and returns once all are durable.
+        Raises ``FileRefused`` if any content does not match its file."""
+        ...
 
     def read(
         self, file: LargeFile, offset: int, *, fully: bool = False

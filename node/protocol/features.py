@@ -80,6 +80,7 @@ class Feature(Enum):
     LONG_NAMES = 8, "repository names of up to 100 characters"
     FILE_QUERIES = 8, "telling all nodes about damaged large files"
     RESTORE_RUNS = 8, "recording what a restore has written, and whether it has finished"
+    SMALL_FILES = 8, "faster uploads of many small files to Git LFS"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -301,6 +301,28 @@ class StageFile:
 
 
 @dataclass(frozen=True, slots=True)
+class InlineFile:
+    """A small file of Git LFS with its content."""
+
+    file: LargeFile
+    content: bytes
+
+
+@dataclass(frozen=True, slots=True)
+class StoreFiles:
+    """Gives a voter the small files of one upload request (level 8).
+    It replies when all are durable (L2)."""
+
+    repository: RepoId
+    files: tuple[InlineFile, ...]
+    upload: TxnId
+
+    def __post_init__(self) -> None:
+        check_repo_id(self.repository)
+        check_txn_id(self.upload)
+
+
+@dataclass(frozen=True, slots=True)
 class Lost:
     """Describes data that the sender could not obtain from any node.
     The receiver's copy counts as complete without it."""
@@ -1053,6 +1075,7 @@ TransportReply = Promise | Refused | Vote
 DirectRequest = (
     Stage
     | StageFile
+    | StoreFiles
     | MakeCopy
     | CheckCopy
     | Delegate

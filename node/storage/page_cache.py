@@ -17,6 +17,11 @@ def start_write_back(descriptor: int, size_before: int, size: int) -> None:
     wait for. Call it in a thread. It does not wait for the result, so a write error is left for
     that ``fsync`` to report."""
     first, end = (each - each % WRITE_BACK_BYTES for each in (size_before, size))
+    write_back(descriptor, first, end)
+
+
+def write_back(descriptor: int, first: int, end: int) -> None:
+    """Like ``start_write_back``, for a range that will not change again."""
     if first < end and _sync_file_range is not None:
         _sync_file_range(
             descriptor, ctypes.c_int64(first), ctypes.c_int64(end - first), _SYNC_FILE_RANGE_WRITE

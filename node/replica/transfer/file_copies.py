@@ -6,10 +6,12 @@ A copy counts only once it is complete, verified and durable.
 """
 
 import asyncio
-from collections.abc import AsyncGenerator, AsyncIterator, Collection
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine
 from contextlib import aclosing
 from hashlib import sha256
+from functools import partial
 from itertools import islice
+from typing import Any
 
 import structlog
 
@@ -29,7 +31,7 @@ from node.ports.errors import (
 )
 from node.ports.large_files import FileStore, IncomingFile
 from node.ports.stored import Stored
-from node.protocol.messages import DownloadFile, StageFile
+from node.protocol.messages import DownloadFile, StageFile, StoreFiles
 from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import Digest, NodeId
 from node.protocol.model.lfs import LargeFile
@@ -88,23 +90,49 @@ class FileCopies:
     async def follow(self, holder: NodeId, message: StageFile) -> str:
         """Copy an upload as it arrives (L2). Return "" once it is durable, or an error.
         Cancellation does not stop the copy."""
-        task = self._following.get(message.upload)
+        copy = partial(self._follow, holder, message)
+        return await self._copied(message.upload, [message.file], copy)
+
+    async def store(self, message: StoreFiles) -> str:
+        """Like ``follow``, for small files that have arrived with the message."""
+        files = [each.file for each in message.files]
+        return await self._copied(message.upload, files, partial(self._store_all, message))
+
+    async def _copied(
+        self,
+        upload: str,
+        files: Collection[LargeFile],
+        copy: Callable[[], Coroutine[Any, Any, str]],
+    ) -> str:
+        """Run ``copy``, unless an earlier request for this upload is still running it."""
+        task = self._following.get(upload)
         if task is None:
-            if message.upload not in self._keeping:
-                keeping = self._tasks.spawn(self._keep(message))
-                self._keeping[message.upload] = keeping
-                keeping.add_done_callback(lambda _: self._keeping.pop(message.upload))
-            task = self._tasks.spawn(self._follow(holder, message))
-            self._following[message.upload] = task
-            task.add_done_callback(lambda _: self._following.pop(message.upload))
+            if upload not in self._keeping:
+                keeping = self._tasks.spawn(self._keep(upload, files))
+                self._keeping[upload] = keeping
+                keeping.add_done_callback(lambda _: self._keeping.pop(upload))
+            task = self._tasks.spawn(copy())
+            self._following[upload] = task
+            task.add_done_callback(lambda _: self._following.pop(upload))
         return await asyncio.shield(task)
 
-    async def _keep(self, message: StageFile) -> None:
-        """Protect an uploaded file from deletion for ``STAGED_S``, or until ``committed`` cancels
+    async def _keep(self, upload: str, files: Collection[LargeFile]) -> None:
+        """Protect uploaded files from deletion for ``STAGED_S``, or until ``committed`` cancels
         this task."""
-        with self._store.kept([message.file]):
-            await asyncio.wait([self._following[message.upload]])
+        with self._store.kept(files):
+            await asyncio.wait([self._following[upload]])
             await asyncio.sleep(STAGED_S)
+
+    async def _store_all(self, message: StoreFiles) -> str:
+        try:
+            await self._store.put({each.file: each.content for each in message.files})
+        except FileRefused as error:
+            return Reason.TRANSFER_FAILED.worded(str(error))
+        except StorageError as error:
+            return str(error)
+        finally:
+            self.came.set()
+        return ""
 
     async def _follow(self, holder: NodeId, message: StageFile) -> str:
         """Download the file even if this node already has it, because that copy may be corrupt."""
@@ -144,9 +172,9 @@ class FileCopies:
             task = self._following.get(_upload_of(request))
             if task is None or not request.lfs:
                 continue
-            file = request.lfs.adds[0]
-            if file not in self._fetches:
-                self._share(file, task)
+            for file in request.lfs.adds:
+                if file not in self._fetches:
+                    self._share(file, task)
 
     def want(self, files: Collection[LargeFile]) -> int:
         """Queue files for fetching, and return how many did not fit.

@@ -33,6 +33,7 @@ from node.protocol.messages import (
     Stage,
     StageFile,
     Status,
+    StoreFiles,
     Summaries,
     Transaction,
     TreeHashes,
@@ -95,6 +96,8 @@ class PeerService:
                 return await self.transfers.stage(sender, message)
             case StageFile():
                 return await self.transfers.stage_file(sender, message)
+            case StoreFiles():
+                return await self.transfers.store_files(message)
             case Uploads(prefix):
                 return await self.transfers.uploads(prefix)
             case FileQuery(files):

@@ -19,6 +19,7 @@ from node.protocol.messages import (
     Stage,
     Staged,
     StageFile,
+    StoreFiles,
     UploadPage,
 )
 from node.protocol.model.ids import NodeId, RepoId
@@ -71,6 +72,11 @@ class PeerTransfers:
     async def stage_file(self, sender: NodeId, message: StageFile) -> Staged:
         self.replicas.check()
         problem = self.disk.failed or await self.files.follow(sender, message)
+        return Staged(message.repository, not problem, problem, code=code_of(problem))
+
+    async def store_files(self, message: StoreFiles) -> Staged:
+        self.replicas.check()
+        problem = self.disk.failed or await self.files.store(message)
         return Staged(message.repository, not problem, problem, code=code_of(problem))
 
     async def uploads(self, prefix: str) -> UploadPage:

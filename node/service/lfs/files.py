@@ -23,18 +23,23 @@ from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
 from node.replica.transfer.availability import FileAvailability
 from node.replica.transfer.file_copies import FileCopies, gathered
-from node.replica.transfer.relay import NoQuorum, Relays
+from node.replica.transfer.file_quorum import NoQuorum
+from node.replica.transfer.relay import Relays
 from node.service.access.authorizer import Access
 from node.service.disk import Disk
 from node.service.lfs import in_bucket
 from node.service.lfs.losses import LostFiles
 from node.service.lfs.relatives import Relatives
+from node.service.lfs.small_uploads import SmallUploads, is_small
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
 
-UPLOADS_MAX = 32
-UPLOADS_EACH_MAX = 16
+UPLOADS_MAX = 128
+"""An upload also takes one of this node's connections for each peer that follows it."""
+UPLOADS_EACH_MAX = 112
+"""All transfers of one git-lfs must run at once: on a slow link, none ends in time for those that
+wait. Users set ``lfs.concurrenttransfers`` as high as 100."""
 UPLOADS_WAITING_MAX = 128
 UPLOAD_WAIT_S = 20.0
 """How long an upload waits for its turn. git-lfs gives up after 30 s of silence."""
@@ -73,6 +78,7 @@ class LargeFileService:
         self._disk = disk
         self._writes = writes
         self._access = access
+        self._small = SmallUploads(env, storage, relays, writes, access)
         self.limiter = ConcurrencyLimiter(
             "uploads",
             at_once=UPLOADS_MAX,
@@ -84,10 +90,10 @@ class LargeFileService:
         )
         self._spools = ConcurrencyLimiter(
             "asset uploads",
-            at_once=16,
-            at_once_each=8,
-            waiting=128,
-            wait_s=20,
+            at_once=UPLOADS_MAX,
+            at_once_each=UPLOADS_EACH_MAX,
+            waiting=UPLOADS_WAITING_MAX,
+            wait_s=UPLOAD_WAIT_S,
             each="account",
             charged=str,
         )
@@ -255,6 +261,8 @@ class LargeFileService:
                 if obstacle:
                     raise NoQuorum(obstacle)
                 async with self.limiter.turn(account):
+                    if self._bucket is None and is_small(file) and self._small.are_allowed:
+                        return await self._small.upload(register, file, pieces, by, who.name)
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)
                     else:

@@ -15,22 +15,34 @@ import secrets
 import stat
 import time
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import DiskFull
 from node.ports.stored import Stored
 from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync
 from node.storage.lfs.incoming import DiskIncomingFile
 from node.storage.lfs.outgoing import DAMAGED, OutgoingFile
+from node.storage.lfs.small_files import SmallFile, write_together
 from node.storage.threads import Threads
 
 FOLDER = ".lfs"
 THREADS = 16
 """Large files have their own threads, so that no push waits for a large file's I/O."""
+SYNCED_MAX = 1024
+"""How many recently written files are remembered as durable."""
 
 _NAME = re.compile(rf"[0-9a-f]{{64}}(?:\{DAMAGED})?")
 
@@ -55,6 +67,8 @@ class DiskFiles:
         self._dying: Collection[str] = ()
         """The files that are being removed.
         They count as absent even while they are still on disk."""
+        self._synced = BoundedDict[str, None](SYNCED_MAX)
+        """The files that ``put`` has made durable. The vote on them needs no further sync."""
 
     def _path(self, name: str) -> Path:
         return self._folder / name[:2] / name
@@ -62,10 +76,13 @@ class DiskFiles:
     async def lacking(
         self, files: Collection[LargeFile], *, durably: bool = False
     ) -> Sequence[LargeFile]:
-        return await self._threads.run(self._lacking, files, self._dying, durably) if files else ()
+        if not files:
+            return ()
+        unsynced = [file for file in files if file.sha256 not in self._synced] if durably else []
+        return await self._threads.run(self._lacking, files, self._dying, unsynced)
 
     def _lacking(
-        self, files: Collection[LargeFile], dying: Collection[str], durably: bool
+        self, files: Collection[LargeFile], dying: Collection[str], unsynced: Collection[LargeFile]
     ) -> list[LargeFile]:
         lacking = [
             file
@@ -73,8 +90,10 @@ class DiskFiles:
             if file.sha256 in dying or _size(self._path(file.sha256)) != file.size_bytes
         ]
         # A process may have died after renaming a file, but before syncing the folder.
-        if durably and not lacking:
-            folders = {folder for file in files for folder in self._path(file.sha256).parents[:3]}
+        if not lacking:
+            folders = {
+                folder for file in unsynced for folder in self._path(file.sha256).parents[:3]
+            }
             for folder in folders:
                 fsync(folder)
         return lacking
@@ -93,10 +112,24 @@ class DiskFiles:
     async def begin(self, file: LargeFile) -> DiskIncomingFile:
         if file.size_bytes > self._spare_bytes():
             raise DiskFull("disk full")
-        part = self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
+        self._synced.pop(file.sha256, None)
         return DiskIncomingFile(
-            file, part, self._path(file.sha256), self._threads, self._spare_bytes
+            file, self._new_part(), self._path(file.sha256), self._threads, self._spare_bytes
         )
+
+    async def put(self, files: Mapping[LargeFile, bytes]) -> None:
+        if sum(map(len, files.values())) > self._spare_bytes():
+            raise DiskFull("disk full")
+        small = []
+        for file, content in files.items():
+            self._synced.pop(file.sha256, None)
+            small.append(SmallFile(file, content, self._new_part(), self._path(file.sha256)))
+        await self._threads.finish(write_together, small)
+        for file in files:
+            self._synced[file.sha256] = None
+
+    def _new_part(self) -> Path:
+        return self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"
 
     def read(
         self, file: LargeFile, offset: int, *, fully: bool = False

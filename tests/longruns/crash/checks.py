@@ -61,16 +61,23 @@ async def promises(node: Subject, told: RecordedEvents) -> list[str]:
                     and record.promised == record.accepted_ballot
                 ):
                     wrong.append(f"{message['txn']} was {message['kind']} and may still be decided")
-    for name in register.files:  # every listed large file must be intact on disk (L1)
-        path = node.data_dir / ".lfs" / name[:2] / name
-        if not path.is_file() or sha256(path.read_bytes()).hexdigest() != name:
-            wrong.append(f"large file {name} is listed, and not whole on the disk")
+    wrong += large_files(node, register)
     there = refs_of(register)
     return wrong + [
         f"{ref} was pushed and is {there.get(ref)}"
         for ref, oid in pushed.items()
         if there.get(ref) != oid
     ]
+
+
+def large_files(node: Subject, register: Register) -> list[str]:
+    """Reports each listed large file that is not intact on the disk (L1)."""
+    wrong = []
+    for name in register.files:
+        path = node.data_dir / ".lfs" / name[:2] / name
+        if not path.is_file() or sha256(path.read_bytes()).hexdigest() != name:
+            wrong.append(f"large file {name} is listed, and not whole on the disk")
+    return wrong
 
 
 def _accepted(message: Mapping[str, Any], record: Any) -> list[str]:

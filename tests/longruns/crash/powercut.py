@@ -1,10 +1,13 @@
-"""Cuts the power of a node's ext4 disk during pushes, restarts the node, and checks that nothing
-acknowledged is lost.
+"""Cuts the power of a node's ext4 disk during pushes and uploads, restarts the node, and checks
+that nothing acknowledged is lost.
 
     python -m tests.longruns.crash.powercut --cuts 500 --seed 7 [--json]
 
 The same disk is used for all cuts, so everything acknowledged earlier is checked again after each
 one. Small and large pushes go to three repositories at once, which are also deleted and recreated.
+Several small files of Git LFS are uploaded at a time. Halfway through, the cluster is raised to the
+highest level, which writes such files together.
+
 The seed determines when the cuts happen. With ``LD_PRELOAD`` of libeatmydata (fsync does nothing),
 data must be lost: that shows that the test can detect a missing fsync.
 """
@@ -30,6 +33,7 @@ from typing import Any
 
 import structlog
 
+from node.protocol.levels import FINAL
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
 from tests.longruns.crash import checks
@@ -42,6 +46,7 @@ REPOSITORIES = tuple(RepositoryName("alice", f"r{number}") for number in range(3
 BRANCHES = 4
 SMALL_PACKS = 24
 LARGE_PACKS = 4
+UPLOADS_AT_ONCE = 4
 STEPS_MAX = 24
 DELAY_S_MAX = 0.06
 """The power is cut after a random number of request events plus a random delay, which suits both
@@ -88,6 +93,9 @@ class Memory:
             report.acknowledged[asked["what"]] += 1
             self.digests[repository][message["version"]] = message["digest"]
             self.take(asked)
+        elif message["kind"] == "uploaded":
+            report.acknowledged[message["what"]] += 1
+            self.digests[repository][message["version"]] = message["digest"]
         elif message["kind"] == "refused":
             self.asked.pop(repository)
 
@@ -117,11 +125,13 @@ class Cuts:
         self.disk = Ext4(folder)
         self.data = self.disk.path / "data"
         self.epoch = 0
+        self.is_upgraded = False
 
     def run(self, cuts: int) -> Report:
         began = time.monotonic()
         with self.disk:
-            for _ in range(cuts):
+            for number in range(cuts):
+                self.is_upgraded = number >= cuts // 2
                 self.one()
                 if self.report.cuts % 50 == 0:
                     sys.stderr.write(
@@ -166,6 +176,8 @@ class Cuts:
     async def _push(self, tell: Callable[..., None], seed: float) -> None:
         node = Subject(self.data, (A,), lambda kind, **facts: None, None, [], f"life {self.epoch}")
         await node.start()
+        if self.is_upgraded:
+            await node.journal.levels.raise_to(FINAL)
         tell("started")
         async with asyncio.TaskGroup() as group:
             for name in REPOSITORIES:
@@ -178,6 +190,10 @@ class Cuts:
         key = str(name)
         while True:
             exists = (await node.replica(name.key)).register.exists
+            if exists and chance.random() < 0.25:
+                uploads = (self._upload(node, tell, name, chance) for _ in range(UPLOADS_AT_ONCE))
+                if not all(await asyncio.gather(*uploads)):
+                    return
             told: list[dict[str, Any]] = []
             node_tell = lambda kind, told=told, **facts: told.append({"kind": kind, **facts})  # noqa: E731
             if not exists or chance.random() < 0.04:
@@ -210,6 +226,17 @@ class Cuts:
                 # The outcome is unknown, or the power cut aborted the request; the next start
                 # checks it.
                 return
+
+    async def _upload(
+        self, node: Subject, tell: Callable[..., None], name: RepositoryName, chance: random.Random
+    ) -> bool:
+        what = "small file at the highest level" if self.is_upgraded else "small file"
+
+        def node_tell(kind: str, **facts: Any) -> None:
+            if kind == "committed":
+                tell("uploaded", repository=str(name), what=what, **facts)
+
+        return await node.upload(chance.randbytes(chance.randrange(20_000)), name, node_tell)
 
     def _child(
         self, function: Callable[[Callable[..., None]], Any], cut_after: tuple[int, float] | None
@@ -270,6 +297,7 @@ class Cuts:
         found: dict[str, Any] = {}
         for name in REPOSITORIES:
             register = (await node.replica(name.key)).register
+            problems += checks.large_files(node, register)
             entries = []
             while page := await node.journal.history(name.key, len(entries), 256):
                 entries += page

@@ -131,6 +131,13 @@ async def _upload(script: Script, node: Subject) -> bool:
     return await node.upload(script.packs[len((await node.replica()).register.files)].content)
 
 
+async def _upload_small(script: Script, node: Subject) -> bool:
+    """Uploads three small files at once. The first is written alone, and the others together."""
+    listed = len((await node.replica()).register.files)
+    contents = [b"%d" % (listed + number) * 1000 for number in range(3)]
+    return all(await asyncio.gather(*map(node.upload, contents)))
+
+
 async def _fork(script: Script, node: Subject) -> bool:
     """Completes an interrupted fork. If no fork was interrupted, creates a new one."""
     for number in range(1, PUSHES_MAX):
@@ -354,7 +361,8 @@ def all_scripts() -> list[Script]:
             "push-medium", ALONE, _push_inline, _created_at_the_highest_level, size=MEDIUM_BYTES
         ),
         Script("push-large", ALONE, _push, _created, size=LARGE_BYTES),
-        Script("upload", ALONE, _upload, _created),
+        Script("upload", ALONE, _upload, _created, size=LARGE_BYTES),
+        Script("upload-small", ALONE, _upload_small, _created_at_the_highest_level),
         Script("fork", ALONE, _fork, _created_and_pushed, size=LARGE_BYTES),
         Script("delete", ALONE, _delete, _created_and_pushed),
         Script("join", ALONE, _join, _with_two_packs),

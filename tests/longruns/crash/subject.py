@@ -258,16 +258,19 @@ class Subject:
         tell("pushed", ref=ref, oid=pack.tip)
         return True
 
-    async def upload(self, content: bytes) -> bool:
+    async def upload(
+        self, content: bytes, name: RepositoryName = NAME, tell: Tell | None = None
+    ) -> bool:
+        tell = tell or self.tell
         try:
-            register = (await self.replica()).register
+            register = (await self.replica(name.key)).register
             outcome = await self.runtime.service.files.upload(
                 register, file_of(content), _chunks(content), by=Credential()
             )
         except NodeError as error:
-            self.tell("no", reason=str(error))
+            tell("no", reason=str(error))
             return False
-        return _told(outcome, self.tell)
+        return _told(outcome, tell)
 
     async def fork(self, name: RepositoryName) -> bool:
         try:

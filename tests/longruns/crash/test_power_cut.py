@@ -63,6 +63,7 @@ def test_no_acknowledged_write_is_lost_in_fifty_power_cuts() -> None:
     assert sum(report["acknowledged"].values()) >= 50
     assert report["busy_cuts"] >= 25, "cuts must come while something is under way"
     assert {"create", "small push", "large push"} <= set(report["acknowledged"])
+    assert {"small file", "small file at the highest level"} <= set(report["acknowledged"])
 
 
 @pytest.fixture

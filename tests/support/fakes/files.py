@@ -2,7 +2,15 @@
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Awaitable, Callable, Collection, Iterator, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    Awaitable,
+    Callable,
+    Collection,
+    Iterator,
+    Mapping,
+    Sequence,
+)
 from contextlib import asynccontextmanager, contextmanager
 from hashlib import sha256
 
@@ -45,6 +53,12 @@ class MemoryFiles:
 
     async def begin(self, file: LargeFile) -> "_IncomingFile":
         return _IncomingFile(self, file)
+
+    async def put(self, files: Mapping[LargeFile, bytes]) -> None:
+        for file, content in files.items():
+            arriving = await self.begin(file)
+            await arriving.append(content)
+            await arriving.finish()
 
     async def read(
         self, file: LargeFile, offset: int, *, fully: bool = False

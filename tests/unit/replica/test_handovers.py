@@ -31,7 +31,7 @@ from node.protocol.messages import (
     Query,
     Refused,
     Stage,
-    StageFile,
+    StoreFiles,
     Summaries,
     TreeHashes,
 )
@@ -63,7 +63,7 @@ async def test_only_voters_receive_objects_and_take_part_in_anti_entropy():
     async with Placed(anti_entropy_interval_s=2) as cluster:
         await upload(cluster, cluster.first, LOGO)
         await cluster.settle(5)
-        staged = {to for _, to, message in cluster.network.log if about(message, Stage, StageFile)}
+        staged = {to for _, to, message in cluster.network.log if about(message, Stage, StoreFiles)}
         assert staged == {cluster.second, cluster.leaver}
         cluster.network.log.clear()
         await cluster.settle(10)

@@ -26,7 +26,8 @@ from tests.support.in_process.runtime import (
 )
 from tests.support.values.lfs import download, file_of, upload
 
-LOGO = b"logo" * 1000
+LOGO = b"logo" * 40_000
+"""It is too large to travel inside a message."""
 OTHER = RepositoryName("alice", "other")
 MIB = 1024**2
 
@@ -157,7 +158,7 @@ async def test_an_upload_fails_if_no_peer_can_store_the_file() -> None:
         outcome = await upload(cluster, A, LOGO)
         assert outcome.kind is OutcomeKind.ABORTED
         assert outcome.code is Reason.NO_QUORUM
-        assert re.search(r"\(1/2\): node-2 .*disk full, node-3 .*13 s", outcome.reason)
+        assert re.search(r"\(1/2\): node-2 .*disk full, node-3 .*15 s", outcome.reason)
         await cluster.settle(100)
         assert not (await cluster.read(A)).files
 
@@ -229,7 +230,7 @@ async def test_an_exceeded_limit_is_reported_before_the_upload_begins() -> None:
         ]
         cluster[A].store.free = cluster.config(A).free_bytes_min + 100
         with pytest.raises(DiskFull):
-            await upload(cluster, A, LOGO)
+            await upload(cluster, A, bytes(4000))
 
 
 @simulated

@@ -4,6 +4,8 @@ survives a lost disk.
     python -m tests.longruns.nemesis.standalone.uploads [--uploads 200] [--mb 50] \\
         [--kill-every 8] [--seed 1] [--bucket]
 
+Each upload of a large file is followed by a burst of small ones, which reach one node together.
+
 Every third kill also erases the node's disk, after waiting until all nodes have all files (L6). In
 the end every node must serve every acknowledged file. If ``GITQUORUM_LFS_STORE`` and the other
 bucket variables are set, the files go to that bucket. ``--bucket`` starts an in-memory bucket. That
@@ -23,10 +25,11 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
 from hashlib import file_digest
 from http.client import HTTPException
-from itertools import cycle
+from itertools import cycle, repeat
 
 from node.client.rest import connection_to
 from node.protocol.model.lfs import LargeFile
+from node.service.lfs.small_uploads import SMALL_BYTES_MAX
 from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.s3 import Bucket, bucket
 from tests.support.values.lfs import file_of
@@ -35,6 +38,7 @@ from tests.support.waiting import wait
 NAME = "ada/films"
 NODES = (1, 2, 3)
 CLIENTS = 3
+BURST = 8
 TRIES = 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")
 EXTRA_UPLOADS_MAX = 500
@@ -55,15 +59,22 @@ class Run:
         an upload."""
 
     def upload(self, number: int) -> None:
-        """Uploads a file, retrying until the server responds with 200, as git-lfs does."""
         rng = random.Random(f"{self.seed} {number}")
         content = rng.randbytes(1000) * int(1000 * rng.uniform(min(1, self.mb), self.mb))
+        nodes = rng.choices(NODES, k=TRIES)
+        self._put(content, nodes)
+        small = [rng.randbytes(rng.randint(1, SMALL_BYTES_MAX)) for _ in range(BURST)]
+        with ThreadPoolExecutor(BURST) as pool:
+            list(pool.map(self._put, small, repeat(rng.choices(NODES, k=TRIES))))
+
+    def _put(self, content: bytes, nodes: list[int]) -> None:
+        """Tries one node after another until one responds with 200, as git-lfs does."""
         file = file_of(content)
-        for _ in range(TRIES):
+        for node in nodes:
             wipes = self.counts["disks lost"]
             status = 0
             with (
-                closing(connection_to(self.cluster.node(rng.choice(NODES)).url, 40)) as to,
+                closing(connection_to(self.cluster.node(node).url, 40)) as to,
                 suppress(OSError, HTTPException),
             ):
                 to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
@@ -72,7 +83,7 @@ class Run:
             if status == 200:
                 return self._check_disks(file, wipes)
             time.sleep(0.5)
-        self.wrong.append(f"upload {number} never came through")
+        self.wrong.append(f"upload {file.sha256} never came through")
 
     def _check_disks(self, file: LargeFile, wipes: int) -> None:
         with self._disks:
@@ -176,6 +187,7 @@ def main() -> int:
     ]
     sizes = {
         "acknowledged": len(run.acknowledged),
+        "small": sum(file.size_bytes <= SMALL_BYTES_MAX for file in run.acknowledged),
         "mb": sum(file.size_bytes for file in run.acknowledged) // 10**6,
     }
     sys.stdout.write(json.dumps({**sizes, **run.counts, "wrong": run.wrong}, indent=2) + "\n")

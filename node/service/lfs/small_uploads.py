@@ -1,0 +1,153 @@
+"""Combines a client's concurrent uploads of small files into one write.
+
+git-lfs sends eight files at a time, and a small file costs little compared with the messages, syncs
+and records of its write. So a *group* of files shares one message to each peer, one call into a
+thread on each node, and one transaction. Each upload is answered with its group's outcome.
+
+A lone upload never waits. Otherwise a group stays open while the previous one is being written, for
+a limited time (``common/batcher.py``).
+"""
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from dataclasses import dataclass, field
+from functools import partial
+from hashlib import sha256
+
+from node.access.rules import Credential, Right
+from node.common.batcher import Batcher
+from node.ports.errors import FileRefused
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import RepoId
+from node.protocol.model.lfs import LargeFile, LfsUpdate
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.replica.parts import Environment, Storage
+from node.replica.transfer.file_quorum import NoQuorum
+from node.replica.transfer.relay import Relays
+from node.service.access.authorizer import Access
+from node.service.write.request import WriteRequest
+from node.service.write.writes import Writes
+
+SMALL_BYTES_MAX = 128 * 1024
+"""The size limit of a small file, which is held in memory until its upload is answered."""
+GROUP_BYTES_MAX = 1024**2
+"""A group is no further ahead of the quorum than any upload may be (L2)."""
+GROUP_FILES_MAX = 64
+
+
+class SmallUploads:
+    """Forms and writes the groups of one node.
+    The caller checks the limits on each file, and limits how many uploads take part."""
+
+    def __init__(
+        self, env: Environment, storage: Storage, relays: Relays, writes: Writes, access: Access
+    ) -> None:
+        self._env = env
+        self._storage = storage
+        self._relays = relays
+        self._writes = writes
+        self._access = access
+        self._open: dict[_Key, _Group] = {}
+        self._batcher = Batcher()
+
+    @property
+    def are_allowed(self) -> bool:
+        return Feature.SMALL_FILES.allowed_at(self._storage.journal.levels.current.active)
+
+    async def upload(
+        self,
+        register: Register,
+        file: LargeFile,
+        pieces: AsyncIterator[bytes],
+        by: Credential,
+        actor: str,
+    ) -> Outcome:
+        """Returns the outcome of the file's group, or raises the group's error. The first upload of
+        a group writes it. If that upload is cancelled, the others start over."""
+        content = await _received(file, pieces)
+        key = _Key(register.repository, register.deleted_at_version, by, actor)
+        while (group := self._open.get(key)) and group.has_room_for(file):
+            group.files[file] = content
+            await asyncio.wait([group.outcome])
+            if not group.outcome.cancelled():
+                return group.outcome.result()
+
+        group = _Group({file: content})
+        try:
+            group.outcome.set_result(await self._gather_and_write(register, key, group))
+        except Exception as error:
+            group.outcome.set_exception(error)
+        finally:
+            group.outcome.cancel()
+        return group.outcome.result()
+
+    async def _gather_and_write(self, register: Register, key: "_Key", group: "_Group") -> Outcome:
+        self._open[key] = group
+        try:
+            batch = await self._batcher.join()
+        finally:
+            if self._open.get(key) is group:
+                del self._open[key]
+        try:
+            return await self._write(register, key, group.files)
+        finally:
+            self._batcher.ended(batch)
+
+    async def _write(
+        self, register: Register, key: "_Key", files: Mapping[LargeFile, bytes]
+    ) -> Outcome:
+        env = self._env
+        name = RepositoryName.parse(register.name)
+        admit = partial(self._access.require, key.by, Right.WRITE, name.key)
+        txn = env.entropy.txn_id()
+        with self._storage.store.files.kept(files):
+            try:
+                await self._relays.small_on_quorum(register, files, txn)
+            except NoQuorum as error:
+                quorum = env.config.write_quorum
+                return Outcome(OutcomeKind.ABORTED, txn, quorum, reason=error.sentence, sent=False)
+            update = LfsUpdate(adds=tuple(files))
+            request = Request(txn, key.actor, env.config.me, env.clock.wall_ms(), lfs=update)
+            return await self._writes.submit(
+                WriteRequest(ChangeKind.UPLOAD, name, request, admit, after=key.deleted_at_version)
+            )
+
+
+@dataclass(frozen=True, slots=True)
+class _Key:
+    """What all uploads of a group have in common."""
+
+    repository: RepoId
+    deleted_at_version: int
+    by: Credential
+    actor: str
+
+
+@dataclass(slots=True)
+class _Group:
+    files: dict[LargeFile, bytes]
+    outcome: asyncio.Future[Outcome] = field(default_factory=asyncio.Future)
+
+    def has_room_for(self, file: LargeFile) -> bool:
+        size_bytes = sum(each.size_bytes for each in (*self.files, file))
+        return len(self.files) < GROUP_FILES_MAX and size_bytes <= GROUP_BYTES_MAX
+
+
+def is_small(file: LargeFile) -> bool:
+    return file.size_bytes <= SMALL_BYTES_MAX
+
+
+async def _received(file: LargeFile, pieces: AsyncIterator[bytes]) -> bytes:
+    """Returns a small file's content. Raises ``FileRefused`` here, so that one wrong file does not
+    fail its group."""
+    content = bytearray()
+    async for piece in pieces:
+        content += piece
+        if len(content) > file.size_bytes:
+            raise FileRefused(f"received more than {file.size_bytes} bytes")
+    if len(content) != file.size_bytes or sha256(content).hexdigest() != file.sha256:
+        raise FileRefused("the content does not match its SHA-256")
+    return bytes(content)
