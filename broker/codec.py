@@ -28,6 +28,7 @@ from collections import Counter
 from collections.abc import Callable, Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cache
+from hashlib import sha256
 from re import compile as pattern
 from typing import Any, Literal
 
@@ -47,6 +48,7 @@ from node.ports.errors import NodeError
 from node.ports.journal import LevelState
 from node.ports.system import Signer
 from node.ports.transport import TaggedMessage
+from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
 from node.protocol.messages import Message, Ping, Pong
 from node.protocol.model.ids import NodeId
@@ -60,6 +62,8 @@ VERSION = VERSIONS[HIGHEST]
 _LEVELS = {version: level for level, version in VERSIONS.items()}
 _HEARTBEATS = frozenset(BY_MESSAGE[message].name for message in (Ping, Pong))
 _DOMAIN = b"gitquorum-envelope-v2\n"
+_HASHED_DOMAIN = b"gitquorum-envelope-sha256-v1\n"
+HASHED_BYTES_MIN = 32 * 1024
 _ID = pattern(r"[A-Za-z0-9._-]{1,64}")
 
 _FROM_NEWEST_EPOCH = frozenset(name for name, kind in BY_NAME.items() if kind.from_newest_epoch)
@@ -246,7 +250,7 @@ class Codec:
             signature="",
         )
         signed = _encoder.encode(envelope).removesuffix(_UNSIGNED)
-        signature = self._signer.sign(_DOMAIN + signed)
+        signature = self._signer.sign(_statement(version, signed))
         data = signed + _ending(signature)
         return Sealed(to, sealed, sent_at_ms, data)
 
@@ -340,11 +344,19 @@ class Codec:
             raise EnvelopeRefused(
                 "bad signature", "the signature must be the last field, in canonical base64"
             )
-        signed = _DOMAIN + data.removesuffix(ending)
+        signed = _statement(envelope.v, data.removesuffix(ending))
         if not self._signer.verify(NodeId(envelope.sender), signed, signature):
             raise EnvelopeRefused(
                 "bad signature", f"the envelope was not signed by {envelope.sender[:64]!r}"
             )
+
+
+def _statement(version: int, signed: bytes) -> bytes:
+    """Returns what the signature is made over. For a large envelope that is its SHA-256, because
+    Ed25519 would hash every byte twice, with a slower function."""
+    if len(signed) >= HASHED_BYTES_MIN and Feature.HASHED_ENVELOPES.allowed_at(_LEVELS[version]):
+        return _HASHED_DOMAIN + sha256(signed).digest()
+    return _DOMAIN + signed
 
 
 def _only_heartbeats(items: Sequence[Item]) -> bool:

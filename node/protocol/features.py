@@ -81,6 +81,7 @@ class Feature(Enum):
     FILE_QUERIES = 8, "telling all nodes about damaged large files"
     RESTORE_RUNS = 8, "recording what a restore has written, and whether it has finished"
     SMALL_FILES = 8, "faster uploads of many small files to Git LFS"
+    HASHED_ENVELOPES = 8, "faster signatures of large messages"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -4,18 +4,20 @@ git-lfs sends eight files at a time, and a small file costs little compared with
 and records of its write. So a *group* of files shares one message to each peer, one call into a
 thread on each node, and one transaction. Each upload is answered with its group's outcome.
 
-A lone upload never waits. Otherwise a group stays open while the previous one is being written, for
-a limited time (``common/batcher.py``).
+A lone upload never waits. Otherwise a group stays open while the client's previous group is being
+written. It then waits briefly for as many new files as that group had, because the client sends one
+for each answer. Without that wait, its transfers would stay split into two groups that take turns.
 """
 
 import asyncio
 from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
 from node.access.rules import Credential, Right
-from node.common.batcher import Batcher
+from node.common.bounded_dict import BoundedDict
 from node.ports.errors import FileRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
@@ -36,6 +38,12 @@ SMALL_BYTES_MAX = 128 * 1024
 GROUP_BYTES_MAX = 1024**2
 """A group is no further ahead of the quorum than any upload may be (L2)."""
 GROUP_FILES_MAX = 64
+BEHIND_S_MAX = 1.0
+"""How long a group waits for the previous one."""
+LINGER_S_MAX = 0.1
+"""A group waits for further files as long as the previous write took, up to this limit."""
+CLIENTS_MAX = 256
+"""The number of clients whose last write is remembered."""
 
 
 class SmallUploads:
@@ -51,7 +59,7 @@ class SmallUploads:
         self._writes = writes
         self._access = access
         self._open: dict[_Key, _Group] = {}
-        self._batcher = Batcher()
+        self._last = BoundedDict[_Key, _Write](CLIENTS_MAX)
 
     @property
     def are_allowed(self) -> bool:
@@ -69,8 +77,9 @@ class SmallUploads:
         a group writes it. If that upload is cancelled, the others start over."""
         content = await _received(file, pieces)
         key = _Key(register.repository, register.deleted_at_version, by, actor)
-        while (group := self._open.get(key)) and group.has_room_for(file):
+        while (group := self._open.get(key)) and not group.is_full:
             group.files[file] = content
+            group.grown.set()
             await asyncio.wait([group.outcome])
             if not group.outcome.cancelled():
                 return group.outcome.result()
@@ -87,14 +96,21 @@ class SmallUploads:
     async def _gather_and_write(self, register: Register, key: "_Key", group: "_Group") -> Outcome:
         self._open[key] = group
         try:
-            batch = await self._batcher.join()
+            if previous := self._last.get(key):
+                await _gather(group, previous)
         finally:
             if self._open.get(key) is group:
                 del self._open[key]
+
+        now = asyncio.get_running_loop().time
+        began_at = now()
+        write = _Write(len(group.files))
+        self._last[key] = write
         try:
             return await self._write(register, key, group.files)
         finally:
-            self._batcher.ended(batch)
+            write.awaited_until = now() + min(now() - began_at, LINGER_S_MAX)
+            write.ended.set()
 
     async def _write(
         self, register: Register, key: "_Key", files: Mapping[LargeFile, bytes]
@@ -129,11 +145,38 @@ class _Key:
 @dataclass(slots=True)
 class _Group:
     files: dict[LargeFile, bytes]
+    grown: asyncio.Event = field(default_factory=asyncio.Event)
     outcome: asyncio.Future[Outcome] = field(default_factory=asyncio.Future)
 
-    def has_room_for(self, file: LargeFile) -> bool:
-        size_bytes = sum(each.size_bytes for each in (*self.files, file))
-        return len(self.files) < GROUP_FILES_MAX and size_bytes <= GROUP_BYTES_MAX
+    @property
+    def is_full(self) -> bool:
+        """Whether another file might not fit."""
+        size_bytes = sum(file.size_bytes for file in self.files)
+        return len(self.files) >= GROUP_FILES_MAX or size_bytes + SMALL_BYTES_MAX > GROUP_BYTES_MAX
+
+
+@dataclass(slots=True)
+class _Write:
+    """What the next group needs to know about a group that has been closed."""
+
+    file_count: int
+    ended: asyncio.Event = field(default_factory=asyncio.Event)
+    awaited_until: float = 0.0
+    """Until when the files that follow its answers are awaited."""
+
+
+async def _gather(group: _Group, previous: _Write) -> None:
+    """Returns when the group should be closed."""
+    expected = previous.file_count
+    with suppress(TimeoutError):
+        if not previous.ended.is_set():
+            async with asyncio.timeout(BEHIND_S_MAX):
+                await previous.ended.wait()
+            expected += len(group.files)
+        async with asyncio.timeout_at(previous.awaited_until):
+            while len(group.files) < expected and not group.is_full:
+                group.grown.clear()
+                await group.grown.wait()
 
 
 def is_small(file: LargeFile) -> bool:

@@ -5,6 +5,7 @@ import json
 from base64 import b64encode
 from collections.abc import Callable
 from dataclasses import replace
+from hashlib import sha256
 from typing import Any, get_args
 
 import pytest
@@ -13,18 +14,22 @@ from hypothesis import strategies as st
 
 from broker.codec import MESSAGES_BYTES_MAX, MESSAGES_MAX, Codec, EnvelopeRefused, Sealed
 from broker.kinds import BY_MESSAGE, DECODED_BYTES_MAX, KINDS, TRANSPORT_REPLIES, TRANSPORT_REQUESTS
+from node.ports.journal import LevelState
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import (
+    InlineFile,
     InlinePack,
     Message,
     Ping,
     Prepare,
     Query,
+    StoreFiles,
     TransportReply,
     TransportRequest,
 )
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Ballot, Digest, NodeId, Oid, Position, RefName, RepoId, TxnId
+from node.protocol.model.lfs import LargeFile
 from node.protocol.recovery.epochs import JournalEpoch
 from tests.support.values import broker as broker_samples
 from tests.support.values.broker import (
@@ -310,7 +315,10 @@ def signed(envelope: dict[str, Any], by: NodeId = ONE) -> bytes:
 
 
 def signed_bytes(before: bytes, by: NodeId = ONE) -> bytes:
-    signature = RINGS[by].sign(b"gitquorum-envelope-v2\n" + before)
+    statement = b"gitquorum-envelope-v2\n" + before
+    if len(before) >= 32 * 1024:
+        statement = b"gitquorum-envelope-sha256-v1\n" + sha256(before).digest()
+    signature = RINGS[by].sign(statement)
     return before + b',"signature":"' + b64encode(signature) + b'"}'
 
 
@@ -481,3 +489,21 @@ def test_arbitrary_prepare_messages_round_trip_unchanged(messages: list[Prepare]
 def test_random_bytes_are_always_refused(noise: bytes) -> None:
     with pytest.raises(EnvelopeRefused):
         codec(TWO).open(noise)
+
+
+@pytest.mark.parametrize(("level", "is_hashed"), [(7, False), (8, True)])
+def test_a_large_envelope_is_signed_by_its_hash_only_from_level_8(
+    level: int, is_hashed: bool
+) -> None:
+    levels = LevelState()
+    levels.current = replace(levels.current, prepared=level, sending=level, active=level)
+    file = InlineFile(LargeFile(Digest("0" * 64), 40_000), bytes(40_000))
+    message = StoreFiles(QUERY.repository, (file,), TxnId("tx-1"))
+    data = sealed(message, by=codec(ONE, levels=levels))
+    receiver = codec(TWO, levels=levels)
+    assert receiver.open(data).messages[0].message == message
+    assert reason_of(receiver, data.replace(b"AAAAAAAA", b"AAAAAAAB", 1)) == "bad signature"
+
+    signed = data.rpartition(b',"signature"')[0]
+    as_released = b64encode(RINGS[ONE].sign(b"gitquorum-envelope-v2\n" + signed)).decode()
+    assert (json.loads(data)["signature"] != as_released) is is_hashed

@@ -7,6 +7,7 @@ from collections.abc import AsyncIterator
 
 import pytest
 
+from node.access.rules import Credential
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
@@ -38,6 +39,28 @@ async def test_concurrent_uploads_share_their_messages_and_their_transaction() -
         kinds = Counter(map(type, messages))
         assert (kinds[StoreFiles], kinds[StageFile], kinds[DownloadFile]) == (4, 0, 0)
         assert [await download(cluster, C, each) for each in FILES] == FILES
+
+
+@pytest.mark.parametrize(("transfers", "writes"), [(1, 64), (8, 9)])
+@simulated
+async def test_all_transfers_of_a_client_come_to_share_each_write(
+    transfers: int, writes: int
+) -> None:
+    async with one_repository() as cluster:
+        cluster[A].store.files.write_s = 0.01
+        register = await cluster.read(A)
+        contents = (b"%d" % number for number in range(64))
+        txns = set()
+
+        async def transfer(delay_s: float) -> None:
+            for each in contents:
+                await asyncio.sleep(delay_s)
+                files = cluster[A].service.files
+                outcome = await files.upload(register, file_of(each), stream(each), by=Credential())
+                txns.add(outcome.txn)
+
+        await asyncio.gather(*(transfer(number / 1000) for number in range(transfers)))
+        assert len(txns) == writes
 
 
 @simulated
@@ -73,7 +96,7 @@ async def test_a_wrong_file_fails_alone() -> None:
         assert set((await cluster.read(B)).files) == {file_of(each).sha256 for each in FILES}
 
 
-@pytest.mark.parametrize("after_s", [0.02, 0.5])
+@pytest.mark.parametrize("after_s", [0.02, 1.5])
 @simulated
 async def test_a_group_is_written_although_its_first_upload_is_cancelled(after_s: float) -> None:
     """The cancellation comes while the group is open, or while it is being written."""
