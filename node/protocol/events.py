@@ -110,7 +110,7 @@ class Submitted:
     A later change with that key rejects the request (D6)."""
     distinct_paths: frozenset[str] = frozenset()
     """For a lock, the other spellings of its path that name other files.
-    A lock on any further spelling rejects the request (L8)."""
+    A lock on any further spelling rejects the request (L10)."""
     tries: int = 1
     """The number of the request's next attempt.
     It exceeds 1 if another node has already proposed the request (C6)."""

@@ -1,4 +1,4 @@
-"""Finds locks on other spellings of a path (L8).
+"""Finds locks on other spellings of a path (L10).
 
 Windows and macOS ignore capitals in file names, and macOS also ignores how an accent is encoded.
 git-lfs sends a path as the user has typed it.

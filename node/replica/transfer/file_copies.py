@@ -8,8 +8,8 @@ A copy counts only once it is complete, verified and durable.
 import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Coroutine
 from contextlib import aclosing
-from hashlib import sha256
 from functools import partial
+from hashlib import sha256
 from itertools import islice
 from typing import Any
 

@@ -44,7 +44,7 @@ class LockService:
     ) -> tuple[Outcome, Lock | None]:
         """Locks a path. Returns the outcome with the new lock, or REJECTED with the conflicting
         lock. A lock on another spelling conflicts, unless the default branch or the ref ``branch``
-        has both files (L8)."""
+        has both files (L10)."""
         distinct = frozenset[str]()
         while True:
             outcome, lock = await self._submit_lock(name, path, by, distinct)

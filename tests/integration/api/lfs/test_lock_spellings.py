@@ -1,4 +1,4 @@
-"""Tests locks on paths that differ only in capitals, or in the encoding of an accent (L8)."""
+"""Tests locks on paths that differ only in capitals, or in the encoding of an accent (L10)."""
 
 import asyncio
 import json
