@@ -1,36 +1,27 @@
 """Pages for a repository's changes and replicas, and for one push and its votes.
 Visibility follows the REST API's rules."""
 
-from collections import defaultdict
-from collections.abc import Sequence
 from functools import partial
-from itertools import groupby
 from typing import Any
 from urllib.parse import urlencode
 
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
+from api.web.push_rows import push_rows
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right
 from node.common import timeline
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base
-from node.protocol.messages import HistoryEntry
-from node.protocol.model.change import ChangeKind, RefUpdate
-from node.protocol.model.ids import ZERO_OID, TxnId
-from node.protocol.model.metadata_refs import metadata_written
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
 from node.service.cluster.overview import Push
 from node.service.read.reads import Consistency
 from node.workers.links import Links
 
-CHANGES_SHOWN = 30
-SEARCHED_MAX = 1000
-ROWS_MAX = 136
-"""No more changes are listed after this many rows.
-A change is never split, and may add up to 64 rows, one per push."""
 REFS_SHOWN = 100
 
 
@@ -42,34 +33,15 @@ async def of_repository(req: PageRequest) -> Page:
     floor = 0 if admin else register.deleted_at_version
     until = req.number("until", 0, newest) or newest
 
-    pushes: list[Push] = []
-    others = defaultdict[TxnId, set[str]](set)
-    older = 0
-    for first, *merged in reversed(await _listed(req, until, admin)):
-        if len(pushes) >= ROWS_MAX:
-            break
-        change = first.change
-        older = change.base.version
-        if change.kind is not ChangeKind.UPLOAD:
-            pushes += (Push.of(str(req.name), change, each) for each in reversed(change.requests))
-        elif not pushes or pushes[-1].kind is not ChangeKind.UPLOAD:
-            # Consecutive uploads share one row.
-            pushes.append(Push.of(str(req.name), change, change.requests[-1]))
-
-        # A row that stands for several writes names all their authors.
-        row = pushes[-1]
-        unlisted = [first] if change.kind is ChangeKind.UPLOAD else merged
-        actors = {each.actor for entry in unlisted for each in entry.change.requests}
-        others[row.txn] |= actors - {row.actor}
-
+    rows = await push_rows(req, until, admin)
     copies = await req.service.inspector.replicas(req.name)
     values: dict[str, Any] = {
-        "pushes": pushes,
-        "others": others,
+        "pushes": rows.pushes,
+        "others": rows.others,
         "copies": copies,
         "restore_link": partial(_restore_link, req),
         "newer": until < newest,
-        "older": older if older > floor else 0,
+        "older": rows.older if rows.older > floor else 0,
     }
     return req.page("pushes.html", "Pushes", tab="pushes", **values)
 
@@ -89,40 +61,6 @@ def _restore_link(req: PageRequest, push: Push, update: RefUpdate) -> str:
     if not req.may(Right.WRITE, register.repository):
         return ""
     return f"{req.links('restore')}?{urlencode({'ref': update.ref, 'to': update.old})}"
-
-
-async def _listed(req: PageRequest, until: int, admin: bool) -> Sequence[Sequence[HistoryEntry]]:
-    """Like ``_entries``, but groups consecutive status or release changes.
-    Reads older history to find more pushes."""
-
-    def run_of(entry: HistoryEntry) -> object:
-        kinds = set(map(metadata_written, entry.change.requests))
-        return entry.change.base if "" in kinds else kinds
-
-    found = await _entries(req, until, admin)
-    entries = found
-    while True:
-        listed = [list(run) for _, run in groupby(entries, run_of)]
-        none_merged = len(listed) == len(entries)
-        is_enough = len(listed) >= CHANGES_SHOWN or len(entries) >= SEARCHED_MAX
-        if not found or none_merged or is_enough:
-            return listed
-        found = await _entries(req, entries[0].change.base.version, admin)
-        entries = [*found, *entries]
-
-
-async def _entries(req: PageRequest, until: int, admin: bool) -> Sequence[HistoryEntry]:
-    """Returns the latest history entries up to version ``until``.
-    If reading them takes several calls, keeps the last batch."""
-    since = max(0, until - CHANGES_SHOWN)
-    entries: Sequence[HistoryEntry] = ()
-    while since < until:
-        found = await req.service.inspector.history(req.name, since, until - since, earlier=admin)
-        if not found:
-            break
-        entries = [each for each in found if each.change.base.version < until]
-        since = found[-1].change.base.version + 1
-    return entries
 
 
 async def one(req: PageRequest) -> Page:

@@ -9,7 +9,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from structlog.testing import capture_logs
 
-from api.web import authorization, cluster, pushes
+from api.web import authorization, cluster, push_rows
 from node.access.rules import Credential
 from node.catalog.backup_schedules import Plan
 from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError
@@ -120,7 +120,7 @@ async def test_only_cluster_admins_see_the_pushes_of_a_deleted_repository(here: 
 
 
 async def test_the_push_list_is_paginated(here: WebSite, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(pushes, "CHANGES_SHOWN", 2)
+    monkeypatch.setattr(push_rows, "CHANGES_SHOWN", 2)
     ada = await here.account("ada")
     first = await here.create("ada/Web", {"a": "1"})
     second = await here.commit("ada/Web", {"a": "2"})

@@ -91,7 +91,7 @@ async def test_a_failure_that_counts_outlasts_the_expiry_of_its_commit(tmp_path,
 
 async def test_rows_that_stand_for_several_writes_name_every_author(tmp_path):
     async with team(tmp_path) as (_, viewer, ada, bob, job):
-        for api in (job, bob, job, ada):
+        for api in (ada, job, bob, job):
             await report(api, "success")
         page = await viewer.reads(f"/{WEB}/pushes")
         assert f"commit statuses added also by ada/all, bob/all {JOB} at" in page
