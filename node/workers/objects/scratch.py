@@ -1,0 +1,113 @@
+"""Merges trees. Git writes the new objects into a temporary folder, never into the repository."""
+
+import zlib
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import NamedTuple
+
+from dulwich.object_format import get_object_format
+from dulwich.objects import S_ISGITLINK, Commit, ShaFile, Tree
+
+from node.workers.git import Git, Unreadable
+from node.workers.objects.builder import Builder
+from node.workers.objects.calls import Refused
+
+CONFLICTS_SHOWN = 10
+_NOBODY = "gitquorum <> 0 +0000"
+
+
+class Merged(NamedTuple):
+    tree: str
+    """It is empty if there is a conflict."""
+    conflict: str = ""
+    """Names the first files that conflict."""
+
+
+class Scratch:
+    """The repository's objects, and those that merges have added to them."""
+
+    def __init__(self, git: Git, folder: Path) -> None:
+        self.git = git.with_variables(GIT_OBJECT_DIRECTORY=str(folder))
+        self._folder = folder
+
+    def merge(self, ours: str, theirs: str) -> Merged:
+        """Merges two commits as ``git merge`` would. Raises ``Refused`` if git is too old."""
+        words = ("merge-tree", "--write-tree", "--name-only", "--no-messages", "-z", ours, theirs)
+        try:
+            output = self.git.output(*words, may_find_nothing=True)
+        except Unreadable as error:
+            if str(error).startswith("usage:"):
+                raise Refused(
+                    "Merging diverged branches needs git 2.38 or newer on the server."
+                ) from error
+            raise
+        tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
+        if not self.git.exit_code:
+            return Merged(tree)
+        # The list may be empty, because git names no file for some folder rename conflicts.
+        paths = ", ".join(conflicts[:CONFLICTS_SHOWN])
+        return Merged("", f"Merge conflict: {paths}".removesuffix(": "))
+
+    def apply(self, onto: str, old: str, new: str) -> Merged:
+        """Applies the difference between the trees ``old`` and ``new`` to the tree ``onto``.
+        Git before 2.40 takes no merge base as an argument, so three commits dictate it."""
+        if onto in (old, new):
+            return Merged(new)
+        if old == new:
+            return Merged(onto)
+        fork = self._commit(old)
+        return self.merge(self._commit(onto, fork), self._commit(new, fork))
+
+    def _commit(self, tree: str, parent: str = "") -> str:
+        link = f"parent {parent}\n" if parent else ""
+        return self.write(f"tree {tree}\n{link}author {_NOBODY}\ncommitter {_NOBODY}\n\n".encode())
+
+    def write(self, commit: bytes) -> str:
+        """Stores a commit, and returns its ID."""
+        oid = self.git.object_format.oid_of(b"commit", commit)
+        path = self._path(oid)
+        path.parent.mkdir(exist_ok=True)
+        path.write_bytes(zlib.compress(b"commit %d\0%b" % (len(commit), commit), 1))
+        return oid
+
+    def collect(self, builder: Builder, top: str) -> None:
+        """Gives the builder the new objects that the commit or tree ``top`` reaches."""
+        object_format = get_object_format(self.git.object_format.value)
+        seen = set()
+        unseen = [builder.refer_to(top)]
+        while unseen:
+            oid = unseen.pop()
+            if oid in seen or not self._path(oid).exists():
+                continue
+            seen.add(oid)
+            made = ShaFile.from_path(str(self._path(oid)), object_format=object_format)
+            builder.add(made)
+            if isinstance(made, Commit):
+                unseen.append(builder.refer_to(made.tree.decode()))
+                unseen += [parent.decode() for parent in made.parents]
+            elif isinstance(made, Tree):
+                entries = made.items()
+                unseen += [each.sha.decode() for each in entries if not S_ISGITLINK(each.mode)]
+
+    def _path(self, oid: str) -> Path:
+        return self._folder / oid[:2] / oid[2:]
+
+
+@contextmanager
+def scratch(git: Git, repository: str) -> Iterator[Scratch]:
+    with TemporaryDirectory() as folder:
+        _link_packs(Path(repository, "objects", "pack").absolute(), Path(folder, "pack"))
+        yield Scratch(git, Path(folder))
+
+
+def _link_packs(source: Path, target: Path) -> None:
+    """Symlinks the packs, and marks each as a cruft pack with a ``.mtimes`` file. When git writes
+    an object that is already in a normal pack, it updates that pack's mtime. The node would mistake
+    the new mtime for corruption."""
+    target.mkdir()
+    for index in source.glob("*.idx"):
+        for file in (index, index.with_suffix(".pack")):
+            (target / file.name).symlink_to(file)
+        (target / index.name).with_suffix(".mtimes").touch()
