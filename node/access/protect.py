@@ -9,12 +9,12 @@ owner's rule for ``HEAD`` would be lifted by choosing another default branch, so
 reserved for them too.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from types import MappingProxyType
 from typing import NamedTuple
 
-from node.access.records import Protection, protect_of, tag_of
+from node.access.records import EVERY_WRITER, Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
 from node.access.short_names import namesakes, tracked_as
@@ -36,6 +36,14 @@ _STRICT = "the new commit must contain the current one, so merge or rebase first
 _UNDELETABLE = "a strict rule forbids deleting it, because it could then be created at any commit"
 _KEEPS_HEAD = (
     "protected: another branch would become the default, so change the default branch first"
+)
+_MERGES_ONLY = "it moves only by a merge, so push to another branch and open a pull request"
+_KEPT_FOR_REVIEW = (
+    "a rule with approvals forbids deleting it, because it could then be created at any commit"
+)
+_BEGINS_REVIEWED = (
+    "it moves only by a merge, so it can be created only at the tip of a default branch that "
+    "needs the same approvals"
 )
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 _NOT_RESTORING = (
@@ -118,14 +126,17 @@ def refused(
     refs: Mapping[RefName, Ref] = MappingProxyType({}),
     *,
     from_backup: bool = False,
+    merged: RefName | None = None,
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are
     the existing refs. ``from_backup`` says whether a restore has created the repository. It matters
-    only if ``mentions_restore``."""
+    only if ``mentions_restore``. ``merged`` is the base of a pull request that the push merges.
+    The rules with approvals have already judged that request."""
     rules = rules_of(access, repository)
     found = RefusedUpdates({}, {}, {})
     updates = list(updates)
-    own = _Rules(access, who, repository, head, refs, [rule for rule in rules if not rule.owner])
+    applied = partial(_Rules, access, who, repository, head, refs, merged)
+    own = applied([rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
     owners = [rule for rule in rules if rule.owner]
     if owners:
@@ -134,9 +145,30 @@ def refused(
             and is_being_restored(refs)
             and right_of(access, who, CLUSTER) >= Right.ADMIN
         )
-        owner_rules = _Rules(access, who, repository, head, refs, owners)
-        owner_rules.check(_not_restored(updates, refs, found, restores=restores), found)
+        applied(owners).check(_not_restored(updates, refs, found, restores=restores), found)
     return found
+
+
+def covering(
+    access: AccessState, repository: RepoId, head: RefName, refs: Container[RefName], ref: RefName
+) -> list[Rule]:
+    """Returns the rules that apply to one branch."""
+    rules = rules_of(access, repository)
+    return [rule for rule in rules if lookup({_pattern(rule, head, refs): "yes"})(ref)]
+
+
+def requires_pull_requests(access: AccessState, repository: RepoId) -> bool:
+    return any(rule.protection.approvals is not None for rule in rules_of(access, repository))
+
+
+def head_needs_review(access: AccessState, who: Who, repository: RepoId) -> bool:
+    """Whether this client may change the default branch only to one with the same tip."""
+    has = right_of(access, who, repository)
+    rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
+    return any(
+        rule.approvals is not None and not lists_client(access, who, has, rule.skip_review)
+        for rule in rules
+    )
 
 
 def required_of_head(
@@ -150,11 +182,11 @@ def required_of_head(
         each
         for rule in rules
         if not lists_client(access, who, has, rule.bypass)
-        for each in _required_by(rule)
+        for each in required_by(rule)
     )
 
 
-def _required_by(rule: Protection) -> list[RequiredStatus]:
+def required_by(rule: Protection) -> list[RequiredStatus]:
     return [RequiredStatus(context, rule.reporters) for context in rule.statuses or ()]
 
 
@@ -168,11 +200,13 @@ class _Rules:
         repository: RepoId,
         head: RefName,
         refs: Mapping[RefName, Ref],
+        merged: RefName | None,
         rules: Sequence[Rule],
     ) -> None:
         self._who = who
         self._head = head
         self._refs = refs
+        self._merged = merged
         self._owner = OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
         right_to_rules = right_of(access, who, self._owner) if self._owner else has
@@ -188,14 +222,20 @@ class _Rules:
         self._push = self._lookup(refusals("push"))
         self._force = self._lookup(refusals("force"))
 
+        reviewing = [rule for rule in rules if rule.protection.approvals is not None]
+        self._reviewing = [
+            (self._lookup([(rule, "yes")]), rule)
+            for rule in reviewing
+            if not is_among(rule.protection.skip_review)
+        ]
+        self._rules_of_head = covering(access, repository, head, refs, head) if reviewing else []
+
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
         strict = [rule for rule in checking if rule.protection.strict]
         self._strict = self._lookup((rule, f"{rule.protected}: {_STRICT}") for rule in strict)
         self._kept = self._lookup((rule, f"{rule.protected}: {_UNDELETABLE}") for rule in strict)
-        self._required = [
-            (self._lookup([(rule, "yes")]), _required_by(rule.protection)) for rule in checking
-        ]
+        self._required = [(self._lookup([(rule, "yes")]), rule.protection) for rule in checking]
 
         checks_head = any(rule.pattern == "HEAD" and rule.protection.statuses for rule in checking)
         inherits_head = any(rule.owner and rule.pattern == "HEAD" for rule in rules)
@@ -219,9 +259,9 @@ class _Rules:
         for update in updates:
             ref = update.ref
             hidden = self._hidden(update)
-            why = push(ref)
+            why = push(ref) or self._unreviewed(update)
             for each in hidden:
-                barred = push(each) or self._refuses_hiding(ref, each)
+                barred = push(each) or self._refuses_hiding(ref, each) or self._reviewed(each)
                 if barred and not why:
                     why = f"its name would hide {each}, which is {barred}"
             if not why and update.old != ZERO_OID:
@@ -234,9 +274,46 @@ class _Rules:
             if why:
                 found.anyway.setdefault(ref, why)
             elif self._required and not update.deletes and update.old != update.new:
-                for matches, contexts in self._required:
-                    if contexts and any(map(matches, (ref, *hidden))):
-                        found.statuses[ref] = (*found.statuses.get(ref, ()), *contexts)
+                for matches, rule in self._required:
+                    is_judged = ref == self._merged and rule.approvals is not None
+                    if rule.statuses and not is_judged and any(map(matches, (ref, *hidden))):
+                        found.statuses[ref] = (*found.statuses.get(ref, ()), *required_by(rule))
+
+    def _unreviewed(self, update: RefUpdate) -> str:
+        """Returns why a rule with approvals refuses the update, or an empty string."""
+        ref = update.ref
+        if ref == self._merged or update.old == update.new or ref.startswith(TEMPORARY_PREFIXES):
+            return ""
+        for matches, rule in self._reviewing:
+            if not matches(ref):
+                continue
+            if update.deletes:
+                return f"{rule.protected}: {_KEPT_FOR_REVIEW}"
+            if update.old != ZERO_OID:
+                return f"{rule.protected}: {_MERGES_ONLY}"
+            if not self._may_begin(update, rule.protection):
+                return f"{rule.protected}: {_BEGINS_REVIEWED}"
+        return ""
+
+    def _may_begin(self, update: RefUpdate, rule: Protection) -> bool:
+        """Whether a branch may be created: as one of the repository's first, or at the tip of a
+        default branch that has had at least the same review."""
+        if not update.ref.startswith("refs/heads/"):
+            return False
+        if not has_branches(self._refs):
+            return True
+        tip = self._refs.get(self._head)
+        rules = (each.protection for each in self._rules_of_head)
+        return bool(tip and tip.oid == update.new) and any(
+            each.approvals is not None
+            and each.approvals >= (rule.approvals or 0)
+            and rule.approvers in (EVERY_WRITER, each.approvers)
+            for each in rules
+        )
+
+    def _reviewed(self, ref: RefName) -> str:
+        rule = next((rule for matches, rule in self._reviewing if matches(ref)), None)
+        return f"{rule.protected}: {_MERGES_ONLY}" if rule else ""
 
     def _refuses_hiding(self, ref: RefName, hidden: RefName) -> str:
         """Hiding a tag replaces it, and a name such as ``origin/main`` can rewind a branch in every
@@ -267,7 +344,7 @@ class _Rules:
     def _lookup(self, values: Iterable[tuple[Rule, str]]) -> Callable[[RefName], str]:
         """Returns a function that maps a ref to the value of a rule that covers it, or to an empty
         string."""
-        by_pattern = {self._pattern(rule): value for rule, value in values}
+        by_pattern = {_pattern(rule, self._head, self._refs): value for rule, value in values}
         if not by_pattern:
             return lambda ref: ""
         direct = lookup(by_pattern)
@@ -282,14 +359,22 @@ class _Rules:
 
         return value_of
 
-    def _pattern(self, rule: Rule) -> str:
-        """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it.
-        An inherited rule, or one that requires statuses, then covers them all."""
-        if rule.pattern != "HEAD":
-            return rule.pattern
-        if self._head not in self._refs and (rule.owner or rule.protection.statuses):
-            return "refs/heads/*"
-        return self._head
+
+def _pattern(rule: Rule, head: RefName, refs: Container[RefName]) -> str:
+    """Resolves ``HEAD``. While the default branch does not exist, any new branch may become it.
+    An inherited rule, or one that requires statuses or reviews, then covers them all."""
+    if rule.pattern != "HEAD":
+        return rule.pattern
+    is_demanding = rule.protection.statuses or rule.protection.approvals is not None
+    if head not in refs and (rule.owner or is_demanding):
+        return "refs/heads/*"
+    return head
+
+
+def has_branches(refs: Mapping[RefName, Ref]) -> bool:
+    if isinstance(refs, RefTable):
+        return refs.branches > 0
+    return any(ref.startswith("refs/heads/") for ref in refs)
 
 
 def mentions_restore(updates: Iterable[RefUpdate], refs: Mapping[RefName, Ref]) -> bool:

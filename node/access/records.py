@@ -68,6 +68,7 @@ Every node loads all of them when it reads the record."""
 CONTEXTS_MAX = 100
 """How many statuses one rule may require."""
 CONTEXT_LENGTH_MAX = 255
+APPROVALS_MAX = 10
 
 NAME_LISTS = ("push", "force", "bypass", "reporters")
 """The fields of a protection rule that list roles, accounts and groups."""
@@ -140,11 +141,21 @@ class Protection(_Strict, frozen=True):
     It has no effect on pushes (``status_checks.py``)."""
     reporters: tuple[str, ...] = EVERY_WRITER
     """Whose reports count for ``statuses`` (``reporters.py``). If it is empty, nobody's do."""
+    approvals: Annotated[int, msgspec.Meta(ge=0, le=APPROVALS_MAX)] | None = None
+    """If it is set, the branches move only by the merge of a pull request with so many approvals.
+    ``statuses`` and ``strict`` then apply to the request's head."""
+    approvers: tuple[str, ...] = EVERY_WRITER
+    """Whose approvals count. If it is empty, nobody's do."""
+    skip_review: tuple[str, ...] = ()
+    """Who is exempt from ``approvals``."""
+    github_flags: tuple[Literal["dismiss_stale_reviews", "require_last_push_approval"], ...] = ()
+    """Which of these were set through GitHub's API. Both are always enforced."""
 
     def __post_init__(self) -> None:
-        # Only this very object is omitted as the default, and 0.5.0 refuses the field.
-        if self.reporters == EVERY_WRITER:
-            msgspec.structs.force_setattr(self, "reporters", EVERY_WRITER)
+        # Only this very object is omitted as the default, and earlier releases refuse the fields.
+        for name in ("reporters", "approvers"):
+            if getattr(self, name) == EVERY_WRITER:
+                msgspec.structs.force_setattr(self, name, EVERY_WRITER)
         for label in self.credentials:
             check_token_name(label)
         _check_owners(self.names.difference(ROLES))
@@ -168,7 +179,8 @@ class Protection(_Strict, frozen=True):
             for each in self.reporters
             if each not in ROLES and not each.startswith(CREDENTIAL_PREFIX)
         )
-        return {*self.push, *self.force, *self.bypass, *reporters}
+        approvers = (each for each in self.approvers if each not in ROLES)
+        return {*self.push, *self.force, *self.bypass, *self.skip_review, *reporters, *approvers}
 
     @property
     def credentials(self) -> list[str]:
@@ -389,6 +401,9 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         names_reporters = rule.reporters != EVERY_WRITER
         yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
         yield Feature.STATUS_REPORTERS, "naming whose statuses count", names_reporters
+        names_people = rule.approvers != EVERY_WRITER or rule.skip_review
+        reviews = rule.approvals is not None or names_people or rule.github_flags
+        yield Feature.PULL_REQUESTS, "requiring pull requests", reviews
 
     if isinstance(record, User):
         has_further_links = any(map(is_further, record.links))

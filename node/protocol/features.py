@@ -82,6 +82,7 @@ class Feature(Enum):
     RESTORE_RUNS = 8, "recording what a restore has written, and whether it has finished"
     SMALL_FILES = 8, "faster uploads of many small files to Git LFS"
     HASHED_ENVELOPES = 8, "faster signatures of large messages"
+    PULL_REQUESTS = 8, "pull requests, and protection rules that require them"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

@@ -14,11 +14,14 @@ from typing import NamedTuple, Protocol
 from node.access.protect import (
     Inherited,
     RequiredStatus,
+    has_branches,
+    head_needs_review,
     inherited,
     is_being_restored,
     mentions_restore,
     refused,
     required_of_head,
+    requires_pull_requests,
 )
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, client_of, right_of
 from node.catalog.repositories import Outpost, Resolved
@@ -129,14 +132,15 @@ class Protector:
         options: Sequence[bytes] = (),
         *,
         runs_program: bool = True,
+        merged: RefName | None = None,
     ) -> ProtectionVerdict:
         """Applies the protection rules, then runs the hook with the push's ``options``, and passes
         its output to ``say``. If the rules refuse a ref, they are reloaded and applied again,
-        because they may just have changed."""
+        because they may just have changed. For ``merged``, see ``protect.refused``."""
         if self._open:
             judged = ProtectionVerdict({}, None, None)
         else:
-            judged = await self._by_rules(name, who, updates, quarantine, revalidation)
+            judged = await self._by_rules(name, who, updates, quarantine, revalidation, merged)
         if judged.refusals:
             if not await self._access.try_refresh(needed=True):
                 reason = "this node cannot confirm the protection rules with its peers: push again"
@@ -145,7 +149,7 @@ class Protector:
             # The rules for HEAD cover more while this node knows no default branch.
             if register.head not in register.refs:
                 await revalidation.moved()
-            judged = await self._by_rules(name, who, updates, quarantine, revalidation)
+            judged = await self._by_rules(name, who, updates, quarantine, revalidation, merged)
             _require_readable(inherited(self._access.state, name.key), who)
 
         if isinstance(name, Resolved) and name.outpost and name.outpost.policy == "manual":
@@ -203,6 +207,9 @@ class Protector:
     def required_of_head(self, name: RepositoryName, who: Who) -> Sequence[RequiredStatus]:
         return required_of_head(self._access.state, who, name.key)
 
+    def head_needs_review(self, name: RepositoryName, who: Who) -> bool:
+        return not self._open and head_needs_review(self._access.state, who, name.key)
+
     async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:
         """Returns why the branch lacks the statuses of a default branch, or an empty string."""
         refusals = await self._statuses.unmet(name.key, {head: required})
@@ -228,8 +235,16 @@ class Protector:
         updates: Sequence[RefUpdate],
         quarantine: Quarantine,
         revalidation: Revalidation,
+        merged: RefName | None,
     ) -> ProtectionVerdict:
         register = (await self._replicas.get(name.key)).applied_register
+        # The first branches need no review, and a copy that lags may only seem to have none.
+        if not has_branches(register.refs) and requires_pull_requests(self._access.state, name.key):
+            await revalidation.moved(needed=True)
+            if revalidation.lag_note:
+                reason = "this node cannot confirm that the repository is empty: push again"
+                raise AccessRefused(Decision(Ruling.UNKNOWN, who, reason))
+            register = (await self._replicas.get(name.key)).applied_register
         owner_rules = inherited(self._access.state, name.key).rules
         may_be_exempt = owner_rules and mentions_restore(updates, register.refs)
         from_backup = bool(may_be_exempt) and await self._is_from_backup(register)
@@ -244,6 +259,7 @@ class Protector:
             updates=updates,
             refs=register.refs,
             from_backup=from_backup,
+            merged=merged,
         )
         # The time to match patterns grows with the length of the names.
         characters = "".join(update.ref for update in updates)
