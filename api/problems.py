@@ -96,6 +96,9 @@ KINDS = _catalogue(
         "content-absent", 404, "Not in the repository", "Check the branch, commit or path."
     ),
     ProblemType(
+        "not-mergeable", 405, "Pull request not mergeable", "Meet its requirements, and try again."
+    ),
+    ProblemType(
         "method-not-allowed",
         405,
         "Method not allowed",

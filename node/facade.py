@@ -27,6 +27,7 @@ from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.offboarding import Offboarding
+from node.service.pulls.service import PullService
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -70,6 +71,7 @@ class Service:
     archives: LargeFileArchives
     locks: LockService
     metadata: MetadataStore
+    pulls: PullService
     names: NameService
     owners: OwnerRenames
     forks: Forks

@@ -135,6 +135,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.offboarding import Offboarding
+from node.service.pulls.service import pull_service
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -929,6 +930,15 @@ def _client_service(
     names = admin.names
     locks = LockService(env, reads, writes, access, contents)
     hooks = HookService(env.clock, journal.levels, access, edits, placement.hooks)
+    pushes = ClientPushes(
+        journal=journal,
+        catalog=cluster.catalog,
+        access=access,
+        protector=git.protector,
+        pushes=git.pushes,
+        reads=reads,
+        writes=writes,
+    )
     return Service(
         status=health.status,
         links=health.links,
@@ -955,14 +965,16 @@ def _client_service(
         sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory, writer),
         inspector=Inspector(env.config, storage, cluster, replicas, reads),
         writes=writes,
-        pushes=ClientPushes(
-            journal=journal,
-            catalog=cluster.catalog,
-            access=access,
-            protector=git.protector,
-            pushes=git.pushes,
+        pushes=pushes,
+        pulls=pull_service(
+            env=env,
+            storage=storage,
+            history=replication.history,
             reads=reads,
-            writes=writes,
+            metadata=git.metadata,
+            pushes=pushes,
+            access=access,
+            quotas=git.quotas,
         ),
         outcomes=Outcomes(
             env=env,

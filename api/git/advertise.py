@@ -12,11 +12,12 @@ per ref. git orders refs by the bytes of their names; for UTF-8, ``sorted`` prod
 import asyncio
 import re
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from types import MappingProxyType
 
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
 from node.protocol.model.refs import Ref
@@ -127,14 +128,17 @@ def _capability(object_format: ObjectFormat) -> bytes:
     return b"object-format=" + object_format.value.encode()
 
 
-def ls_refs(register: Register, asked: LsRefs) -> Iterator[bytes]:
-    """Answers the v2 command ``ls-refs``."""
+def ls_refs(
+    register: Register, asked: LsRefs, computed: Mapping[RefName, Oid] = MappingProxyType({})
+) -> Iterator[bytes]:
+    """Answers the v2 command ``ls-refs``. ``computed`` has the wanted refs that are not stored."""
     head = register.refs.get(register.head)
     first = []
     can_show_head = head or (asked.unborn and asked.symrefs)
     if can_show_head and asked.wanted([RefName("HEAD")]):
         target = f" symref-target:{register.head}" if asked.symrefs else ""
         first.append(f"{head.oid if head else 'unborn'} HEAD{target}")
+    first += [f"{oid} {name}" for name, oid in computed.items()]
     names = asked.wanted(visible(register.refs))
     return _pieces(first, register, names, _peeled_beside if asked.peel else _plain)
 

@@ -30,6 +30,7 @@ from node.facade import Service
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.stored import Stored
 from node.protocol.model.register import Register
+from node.service.pulls.reads import REF_PREFIX
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
 
@@ -97,7 +98,10 @@ async def answer_fetch(
         await exchange.answer(HTTPStatus.OK, RESULT, listed)
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
-        pieces = await prepared(lambda each: ls_refs(each, asked), register)
+        heads = {}
+        if any(prefix.startswith(REF_PREFIX) for prefix in asked.prefixes):
+            heads = await service.pulls.reader.head_refs(register, asked.prefixes)
+        pieces = await prepared(lambda each: ls_refs(each, asked, heads), register)
         await send_pieces(exchange, RESULT, pieces)
     else:
         body = share.one_copy((register.repository, version, asked.same), body)

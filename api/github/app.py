@@ -13,6 +13,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
+from api.github.pulls import routes as pulls
 from api.github.pushes import UNKNOWN
 from api.github.request import PREFIX, ApiRequest, Backend, from_terraform
 from api.github.settings import routes as settings
@@ -82,7 +83,7 @@ ROUTES = (
     Route("GET", _ONE + "/branches", FETCH, refs.branches),
     Route("GET", _ONE + "/branches/{ref:path}", FETCH, refs.branch),
     Route("GET", _ONE + "/tags", FETCH, refs.tags),
-    Route("GET", _ONE + "/pulls", FETCH, root.pull_requests),
+    *(Route(method, _ONE + path, needs, answer) for method, path, needs, answer in pulls.ROUTES),
     Route("POST", _ONE + "/statuses/{rev:path}", WRITE, statuses.create),
     Route("GET", _ONE + "/statuses/{rev:path}", FETCH, statuses.index),
     Route("GET", _ONE + "/commits/{rev:path}/statuses", FETCH, statuses.index),

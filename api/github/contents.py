@@ -7,9 +7,10 @@ from msgspec import Struct
 from starlette.responses import RedirectResponse, Response
 from starlette.types import ASGIApp
 
+from api.github.pulls.requests import of_commit
 from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, ApiRequest
-from api.github.root import not_offered, pull_requests
+from api.github.root import not_offered
 from api.problems import problem
 from api.web.contents import run_page
 from api.web.downloads import ARCHIVES, TEXT, Blob, download, download_archive
@@ -131,7 +132,9 @@ async def commit(req: ApiRequest) -> Response:
     if not rev.oid:
         # A route for this would hide a branch such as fix/pulls.
         if rev.word.endswith("/pulls"):
-            return await pull_requests(req)
+            named = await req.revision(rev.word.removesuffix("/pulls"))
+            found = await req.run("navigate", named, "^{commit}") if named.oid else named
+            return await of_commit(req, found.oid)
         if _BELOW_COMMIT.fullmatch(rev.word):
             raise not_offered(req.request.scope["path"])
         req.require_refs()

@@ -127,7 +127,7 @@ async def push_release(req: ApiRequest, commands: Sequence[Command], pack: bytes
     # The node has built the pack, so a client's size limit does not apply, and another release's
     # lost file is no obstacle.
     request = replace(request, source_bytes=len(pack), options=(MISSING_FILES_OPTION,))
-    with _as_problems():
+    with as_problems():
         outcome = await req.service.pushes.push_release(request, req.by)
     if outcome.kind is OutcomeKind.REJECTED:
         return replace(outcome, reason=output.explain(outcome).rstrip("."))
@@ -143,7 +143,7 @@ async def _push(
     pack = _chunks(result.pack or EMPTY_PACK)
     stores = None if commands else Oid(result.oid)
     output = _HookOutput()
-    with _as_problems():
+    with as_problems():
         name = await req.target()
         txn = take_txn(req.request.scope)
         request = PushRequest(name, commands, pack, say=output.add, key=key, stores=stores, txn=txn)
@@ -178,7 +178,7 @@ def _first_rejection(outcome: Outcome) -> tuple[str, str]:
 
 
 @contextmanager
-def _as_problems() -> Iterator[None]:
+def as_problems() -> Iterator[None]:
     try:
         yield
     except PackRefused as error:

@@ -8,7 +8,7 @@ from starlette.responses import Response
 from api.github.request import PREFIX, ApiRequest
 from api.problems import Problem, problem
 
-EXCLUDED = "Pull requests, issues and OAuth applications are not part of gitquorum."
+EXCLUDED = "Issues, labels, milestones, assignees and OAuth applications are not part of gitquorum."
 NOT_OFFERED = "gitquorum offers only a part of GitHub's API, and not this endpoint."
 OAUTH_PATHS = frozenset(
     ("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token")
@@ -18,7 +18,7 @@ UNLIMITED = 1_000_000
 
 _EXCLUDED_PATH = re.compile(
     rf"/login/.*|{PREFIX}/("
-    r"repos/[^/]+/[^/]+/(pulls|issues|labels|milestones|assignees|commits/.+/pulls)"
+    r"repos/[^/]+/[^/]+/(issues|labels|milestones|assignees)"
     r"|((user|search|orgs/[^/]+)/)?issues|search/labels"
     r"|applications|authorizations|apps?|(user/)?installations?"
     r")(/.*)?"
@@ -90,11 +90,6 @@ async def rate_limit(req: ApiRequest) -> Response:
             "rate": rate,
         }
     )
-
-
-async def pull_requests(req: ApiRequest) -> Response:
-    """Lists the pull requests of a repository or commit. There never are any."""
-    return req.answer([])
 
 
 def not_offered(path: str) -> Problem:

@@ -46,6 +46,7 @@ from node.ports.errors import (
 )
 from node.protocol.model.names import NameRefused
 from node.protocol.model.reasons import code_of
+from node.pulls.errors import HeadMoved, NotMergeable, PullAbsent
 from node.service.offboarding.offboarding import OwnerAbsent
 
 log = structlog.get_logger(__name__)
@@ -181,6 +182,12 @@ def as_problem(error: Exception) -> Problem:
             return problem("bad-record", _sentence(error))
         case EditRefused():
             return problem("invalid-request", f"Validation Failed: {error}.", errors=error.errors)
+        case PullAbsent():
+            return problem("content-absent", f"Not Found: {error}.")
+        case NotMergeable():
+            return problem("not-mergeable", f"{error}.")
+        case HeadMoved():
+            return problem("conflict", f"{error}.")
         case NameRefused():
             return problem("bad-name", _sentence(error))
         case RepositoryAbsent():

@@ -98,6 +98,8 @@ class Log:
     """Further commits whose history is included."""
     with_graph: bool = False
     """Whether git may use the commit-graph. No right or write may then depend on the log (K5)."""
+    walks: bool = True
+    """If it is false, the log has only the tips themselves."""
 
 
 @dataclass(frozen=True, slots=True)

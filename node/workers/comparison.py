@@ -16,11 +16,8 @@ class Comparison:
 
     @classmethod
     def of(cls, git: Git, base: str, head: str) -> "Comparison":
-        output = git.output("merge-base", "--all", base, head, may_find_nothing=True)
-        merge_bases = output.decode().split()
-        ahead = _count(git, head, merge_bases)
-        behind = _count(git, base, merge_bases)
-        return cls(head, merge_bases, ahead, behind)
+        found = merge_bases(git, base, head)
+        return cls(head, found, _count(git, head, found), _count(git, base, found))
 
     @property
     def fork(self) -> str:
@@ -31,6 +28,10 @@ class Comparison:
     def only_in_head(self) -> tuple[str, ...]:
         """Selects the commits that the base lacks, as arguments for ``git rev-list``."""
         return self.head, "--not", *self.merge_bases
+
+
+def merge_bases(git: Git, base: str, head: str) -> list[str]:
+    return git.output("merge-base", "--all", base, head, may_find_nothing=True).decode().split()
 
 
 def _count(git: Git, tip: str, merge_bases: list[str]) -> int:

@@ -20,13 +20,17 @@ from node.workers.html.job import PageJob
 from node.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
 from node.workers.objects import operations, search
 from node.workers.objects.calls import Call, Search
+from node.workers.pulls import operations as pull_operations
+from node.workers.pulls.jobs import PullJob
 
 
-def run(job: PageJob | Call | Search, budget: Budget) -> Result:
+def run(job: PageJob | Call | Search | PullJob, budget: Budget) -> Result:
     git = Git(job.folder, budget)
     try:
         if isinstance(job, PageJob):
             return pages.run(git, job)
+        if isinstance(job, PullJob):
+            return pull_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
     except (TooMuch, MemoryError):
         return job.result_type(starved=True) if budget.is_starved else job.too_large()
@@ -50,7 +54,7 @@ def main() -> None:
     _send(Result())  # tells the pool that this worker is ready
     while frame := _receive():
         budget = Budget(msgspec.msgpack.decode(frame, type=Limits), _announce)
-        job = msgspec.msgpack.decode(_receive(), type=PageJob | Call | Search)
+        job = msgspec.msgpack.decode(_receive(), type=PageJob | Call | Search | PullJob)
         with budget.enforced():
             result = run(job, budget)
         result.worked_s = budget.worked_s

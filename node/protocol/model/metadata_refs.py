@@ -1,17 +1,18 @@
-"""The hidden refs that store a repository's commit statuses and releases. To the protocol they are
-ordinary refs.
+"""The hidden refs that store a repository's commit statuses, releases and pull requests. To the
+protocol they are ordinary refs.
 
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
     refs/home/metadata/level-4          an empty commit, which exists if the releases are in the
                                         format of cluster level 4
+    refs/home/metadata/pulls/…          pull requests (``service/pulls/store.py``), from level 8
 
 No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never
 advertised. They require cluster level 3, because a node at level 2 would lose them in a restore or
 a recovery.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Sequence
 
 from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate, Request
@@ -23,6 +24,7 @@ METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
 STATUSES_PREFIX = f"{METADATA_PREFIX}statuses/"
 RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
 TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
+PULLS_PREFIX = f"{METADATA_PREFIX}pulls/"
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs.
 Only a cluster admin may use the option."""
@@ -34,6 +36,8 @@ def is_metadata(ref: str) -> bool:
 
 def feature_of(refs: Collection[str]) -> Feature:
     """Returns the feature that a cluster needs to read these metadata refs."""
+    if any(ref.startswith(PULLS_PREFIX) for ref in refs):
+        return Feature.PULL_REQUESTS
     return Feature.RELEASE_TREES if TREE_LEVEL_REF in refs else Feature.METADATA
 
 
@@ -41,15 +45,18 @@ def count_without_metadata(refs: RefTable) -> int:
     return len(refs) - int(refs.folders.get(RefName(METADATA_PREFIX.removesuffix("/")), 0))
 
 
-def shown_updates(updates: Iterable[RefUpdate]) -> tuple[RefUpdate, ...]:
-    """Filters out updates of metadata refs.
-    The object IDs in those updates would let a reader fetch draft releases."""
-    return tuple(update for update in updates if not is_metadata(update.ref))
+def shown_updates(updates: Sequence[RefUpdate]) -> tuple[RefUpdate, ...]:
+    """Filters out updates of metadata refs, whose object IDs would let a reader fetch draft
+    releases. The branches that a write of metadata only compares are left out too."""
+    shown = tuple(update for update in updates if not is_metadata(update.ref))
+    if len(shown) == len(updates):
+        return shown
+    return tuple(update for update in shown if update.old != update.new)
 
 
 def shown_count(request: Request) -> int:
     """Counts the updates that are not metadata.
-    Those come last in a request, and only a release's tag can precede them."""
+    Those come last in a request, and only a release's tag or a merge's branches precede them."""
     if request.updates and is_metadata(request.updates[-1].ref):
         return len(shown_updates(request.updates))
     return len(request.updates)
@@ -62,4 +69,6 @@ def metadata_written(request: Request) -> str:
     ref = request.updates[0].ref
     if not is_metadata(ref):
         return ""
+    if ref.startswith(PULLS_PREFIX):
+        return "pull requests changed"
     return "releases changed" if ref == RELEASES_REF else "commit statuses added"

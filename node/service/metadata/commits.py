@@ -24,6 +24,7 @@ LOG_FORMAT = "%H %P%n%B"
 LOOP_BYTES_MAX = 128 * 1024
 """Refs of up to this size are processed on the event loop."""
 
+_PACK_HEADER_BYTES = 12
 _TYPES = {b"commit": 1, b"tree": 2, b"blob": 3}
 
 _Objects = dict[bytes, tuple[bytes, bytes]]
@@ -51,26 +52,32 @@ def size_bytes_of(tip: MetadataCommit | None) -> int:
     return tip.size_bytes if tip else 0
 
 
+def listed_commits(output: bytes) -> dict[Oid, tuple[bytes, Sequence[Oid]]]:
+    """Returns each commit's message and parents, from ``git log -z`` in ``LOG_FORMAT``."""
+    listed = dict[Oid, tuple[bytes, Sequence[Oid]]]()
+    for entry in filter(None, output.split(b"\0")):
+        header, _, message = entry.partition(b"\n")
+        oid, *parents = map(Oid, header.decode().split())
+        listed[oid] = message, parents
+    return listed
+
+
 def parse_commits(
     output: bytes, tips: Collection[Oid], known: MetadataCommit | None = None
 ) -> Mapping[Oid, MetadataCommit]:
     """Parses the output of ``git log -z`` in ``LOG_FORMAT``, which may omit ``known`` and its
     ancestors. Raises ``KeyError`` if another commit is missing."""
-    listed = {}
-    commits = dict[str, MetadataCommit]()
+    listed = listed_commits(output)
+    commits = dict[Oid, MetadataCommit]()
     unseen = [known] if known else []
     while unseen:
         commits[unseen[-1].oid] = commit = unseen[-1]
         unseen[-1:] = commit.parents
-    for entry in filter(None, output.split(b"\0")):
-        header, _, message = entry.partition(b"\n")
-        oid, *parents = header.decode().split()
-        listed[oid] = message, parents
 
-    def linked(oid: str) -> MetadataCommit:
+    def linked(oid: Oid) -> MetadataCommit:
         if oid not in commits:
             message, parents = listed[oid]
-            commits[oid] = MetadataCommit(Oid(oid), message, tuple(map(linked, parents)))
+            commits[oid] = MetadataCommit(oid, message, tuple(map(linked, parents)))
         return commits[oid]
 
     return {tip: linked(tip) for tip in tips}
@@ -141,6 +148,15 @@ class PackBuilder:
         name = self._format.hasher(b"%b %d\0%b" % (kind, len(content), content)).digest()
         objects[name] = kind, content
         return name
+
+
+def joined_packs(object_format: ObjectFormat, *packs: bytes) -> bytes:
+    """Returns one pack with the objects of all. They must have no deltas."""
+    checksum_bytes = object_format.oid_digits // 2
+    count = sum(int.from_bytes(pack[8:_PACK_HEADER_BYTES]) for pack in packs)
+    entries = b"".join(pack[_PACK_HEADER_BYTES:-checksum_bytes] for pack in packs)
+    content = packs[0][:8] + count.to_bytes(4) + entries
+    return content + object_format.hasher(content).digest()
 
 
 def _pointer(file: LargeFile) -> bytes:

@@ -4,15 +4,17 @@ Most reads and writes thus start no process."""
 import asyncio
 from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 
 from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
+from node.common.tasks import offloaded
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
-from node.service.metadata.commits import LOG_FORMAT, MetadataCommit, parse_commits
+from node.service.metadata.commits import LOG_FORMAT, MetadataCommit, listed_commits, parse_commits
 from node.service.read.contents import RepositoryContents
 
 CACHE_BYTES_MAX = 32 * 1024**2
@@ -66,6 +68,23 @@ class Loader:
                     if (size_bytes := size_bytes - len(piece)) < 0:
                         return True
         return False
+
+    async def commits(
+        self, register: Register, oids: Sequence[Oid]
+    ) -> Mapping[Oid, tuple[bytes, Sequence[Oid]]]:
+        """Returns the message and the parents of each commit. It reads no others, and caches
+        nothing."""
+        wanted = Log(oids[0], ZERO_OID, len(oids), LOG_FORMAT, more_tips=(*oids[1:],), walks=False)
+        async with self._limiter.turn(register.repository):
+            await self._contents.folder(register)
+            try:
+                log = self._storage.store.reader.export(register.name, wanted)
+                async with aclosing(log) as pieces:
+                    output = b"".join([piece async for piece in pieces])
+            except FetchFailed as error:
+                self._contents.doubt(register, str(error))
+                raise
+        return await offloaded(output, partial(listed_commits, output))
 
     def remember(self, repository: RepoId, ref: RefName, tip: MetadataCommit) -> None:
         self._cache.put((repository, ref), tip, tip.size_bytes + COMMIT_BYTES * tip.count)

@@ -8,13 +8,15 @@ are stored only at home, so an outpost reads them there.
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 
+from node.access.protect import RequiredStatus
 from node.access.records import EVERY_WRITER
 from node.access.reporters import Listed, ReportedRights, depends_on_rights, is_listed, rights_now
 from node.access.rules import Credential, Right
 from node.access.state import AccessState
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
-from node.protocol.model.ids import RefName, RepoId
+from node.protocol.model.ids import Oid, RefName, RepoId
 from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
 from node.service.access.authorizer import Access
 from node.service.metadata import statuses
 from node.service.metadata.statuses import Status
@@ -60,6 +62,32 @@ class RequiredStatuses:
             if (reason := _refusal(each, found[each.commit], judge))
         }
 
+    async def lacking(
+        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus]
+    ) -> str:
+        """Names the contexts that a commit lacks at this version, if there are any."""
+        if not contexts:
+            return ""
+        found = await statuses.of_commits(self._metadata, register, [commit])
+        return _lacking(contexts, found[commit], judge_of(self._access.state, register.repository))
+
+    async def counted(
+        self, register: Register, commit: Oid, contexts: Sequence[RequiredStatus]
+    ) -> tuple[list[Status], list[Status]]:
+        """Returns the statuses that count for these contexts, and the latest of all others."""
+        found = (await statuses.of_commits(self._metadata, register, [commit]))[commit]
+        judge = judge_of(self._access.state, register.repository)
+        wanted = {(context.casefold(), reporters) for context, reporters in contexts}
+        required = [
+            status
+            for reporters in dict.fromkeys(each.reporters for each in contexts)
+            for status in latest_counted(found, reporters, judge)
+            if (status.context.casefold(), reporters) in wanted
+        ]
+        keys = {key for key, _ in wanted}
+        others = [each for each in statuses.latest(found) if each.context.casefold() not in keys]
+        return required, others
+
 
 async def rights_of_report(
     access: Access, by: Credential, repository: RepoId
@@ -88,6 +116,14 @@ def latest_counted(
 
 
 def _refusal(required: Requirement, found: Sequence[Status], judge: Judge) -> str:
+    lacking = _lacking(required.contexts, found, judge)
+    if not lacking:
+        return ""
+    advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
+    return f"protected: {required.commit[:12]} lacks required statuses: {lacking}{advice}"
+
+
+def _lacking(required: Sequence[RequiredStatus], found: Sequence[Status], judge: Judge) -> str:
     """Names the contexts that are missing, pending or failed.
     Like the combined status, it ignores their case."""
 
@@ -97,7 +133,7 @@ def _refusal(required: Requirement, found: Sequence[Status], judge: Judge) -> st
         return {status.context.casefold(): status for status in counted}
 
     unmet = []
-    contexts = {(each.casefold(), whose): each for each, whose in required.contexts}
+    contexts = {(each.casefold(), whose): each for each, whose in required}
     for (key, reporters), context in contexts.items():
         status = latest(reporters).get(key)
         if status is None:
@@ -109,14 +145,8 @@ def _refusal(required: Requirement, found: Sequence[Status], judge: Judge) -> st
             )
         elif status.state != "success":
             unmet.append(f"{context} {_WORDS[status.state]}{_whose(reporters)}")
-    if not unmet:
-        return ""
     more = f", and {len(unmet) - NAMED_MAX} more" if len(unmet) > NAMED_MAX else ""
-    advice = "" if found else "; push it to an unprotected ref first, so that CI can test it"
-    return (
-        f"protected: {required.commit[:12]} lacks required statuses: "
-        f"{', '.join(unmet[:NAMED_MAX])}{more}{advice}"
-    )
+    return ", ".join(unmet[:NAMED_MAX]) + more
 
 
 def _counts(status: Status, listed: Listed) -> bool:

@@ -10,7 +10,7 @@ and ``pre_receive`` apply only to a tag that the write creates.
 import asyncio
 import random
 from collections import defaultdict
-from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field
 from functools import partial
@@ -18,7 +18,7 @@ from itertools import takewhile
 from typing import Any, NamedTuple
 
 from node.access.reporters import limited_contexts
-from node.access.rules import Credential, Right
+from node.access.rules import Credential, Right, Who
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
@@ -79,7 +79,7 @@ class _Queue:
         return list(takewhile(lambda write: not write.alone, waiting)) or waiting[:1]
 
 
-class _Built(NamedTuple):
+class Built(NamedTuple):
     tips: Mapping[RefName, MetadataCommit]
     updates: tuple[RefUpdate, ...]
     pack: PackRef
@@ -233,7 +233,9 @@ class MetadataStore:
                 if tag and tag.ref not in register.refs:
                     outcome = await self._push(name, register, built, tag)
                 else:
-                    outcome = await self._submit(name, by, register, txn, built)
+                    admit = partial(self._access.require, by, Right.WRITE, name.key)
+                    atomic = TREE_LEVEL_REF in built.tips
+                    outcome = await self.submit(name, admit, register, built, txn, atomic=atomic)
                     for ref, _ in outcome.rejections:
                         self._races.on_lost((name.key, ref))
                     outcome = None if outcome.kind is OutcomeKind.REJECTED else outcome
@@ -250,7 +252,7 @@ class MetadataStore:
 
     async def _build(
         self, register: Register, batch: Sequence[_Write], *, tight: bool
-    ) -> _Built | None:
+    ) -> Built | None:
         """Applies the writes, and sets their ``applied``.
         If all are refused, sets their results and returns ``None``."""
         old = await self.loader.tips(register, {write.edit.ref for write in batch})
@@ -302,7 +304,7 @@ class MetadataStore:
         return compact
 
     async def _push(
-        self, name: RepositoryName, register: Register, built: _Built, tag: NewTag
+        self, name: RepositoryName, register: Register, built: Built, tag: NewTag
     ) -> Outcome | None:
         """Writes the metadata with its tag. Returns ``None`` if another write came first. The tag
         is the first update, so that history shows the request as a push."""
@@ -322,13 +324,15 @@ class MetadataStore:
             else None
         )
 
-    async def _submit(
+    async def submit(
         self,
         name: RepositoryName,
-        by: Credential,
+        admit: Callable[[], Awaitable[Who]],
         register: Register,
-        txn: TxnId,
-        built: _Built,
+        built: Built,
+        txn: TxnId | None = None,
+        *,
+        atomic: bool,
     ) -> Outcome:
         """Submits the pack. A concurrent garbage collection is harmless, because the pack depends
         only on the refs' current commits (K3)."""
@@ -339,7 +343,7 @@ class MetadataStore:
         async def part(index: bool, offset: int) -> AsyncIterator[bytes]:
             yield (content.index if index else content.pack)[offset:]
 
-        admit = partial(self._access.require, by, Right.WRITE, name.key)
+        txn = txn or self._env.entropy.txn_id()
         inline_bytes = 0
         actor = (await admit()).name
         me = self._env.config.me
@@ -371,7 +375,6 @@ class MetadataStore:
                     sent=False,
                 )
         after = register.deleted_at_version
-        atomic = any(update.ref == TREE_LEVEL_REF for update in updates)
         return await self._writes.submit(
             WriteRequest(
                 ChangeKind.UPDATE,
@@ -390,7 +393,7 @@ def _built(
     old: Mapping[RefName, MetadataCommit | None],
     compactions: Mapping[RefName, _Compaction | None],
     batch: Sequence[_Write],
-) -> _Built | None:
+) -> Built | None:
     builder = attempt.builder
     refs = attempt.register.refs
     new = dict[RefName, MetadataCommit]()
@@ -410,7 +413,7 @@ def _built(
         RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
         for ref, tip in new.items()
     )
-    return _Built(new, updates, *builder.finish(new.values())) if new else None
+    return Built(new, updates, *builder.finish(new.values())) if new else None
 
 
 def _settle(batch: Sequence[_Write], outcome: Outcome) -> set[RefName]:

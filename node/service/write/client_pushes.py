@@ -1,8 +1,8 @@
 """Admits a client's push, and chooses the ``Pusher`` with which ``push.py`` runs it. A new default
-branch is admitted here too, because the same protection rules apply to it. Only releases and
-restores may push the hidden refs of metadata."""
+branch is admitted here too, because the same protection rules apply to it. Only releases,
+pull requests and restores may push the hidden refs of metadata."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import replace
 from functools import partial
 
@@ -108,25 +108,48 @@ class ClientPushes:
         pusher = ReleasePusher(self._access, self._protector, request, by, who)
         return await self._pushes.run(request, pusher)
 
+    async def push_pull(
+        self,
+        request: PushRequest,
+        by: Credential,
+        merged: RefName | None,
+        recheck: Callable[[Who], None],
+    ) -> Outcome:
+        who = await self._access.require(by, Right.WRITE, request.name.key)
+        pusher = PullPusher(self._access, self._protector, request, by, who)
+        pusher.merged = merged
+        pusher.recheck = recheck
+        return await self._pushes.run(request, pusher)
+
     async def set_head(self, name: RepositoryName, head: RefName, *, by: Credential) -> Outcome:
         """Changes the default branch. Returns REJECTED if that branch does not exist, or if its tip
-        lacks the statuses that the rules for ``HEAD`` require. ``head`` must be a valid name."""
+        lacks the statuses that the rules for ``HEAD`` require, or the review.
+        ``head`` must be a valid name."""
         who = await self._protector.admit_head(name, by)
         contexts = self._protector.required_of_head(name, who)
+        needs_review = self._protector.head_needs_review(name, who)
         seen = None
 
         async def admit() -> None:
             who_now = await self._protector.admit_head(name, by)
-            if self._protector.required_of_head(name, who_now) != contexts:
+            contexts_now = self._protector.required_of_head(name, who_now)
+            needs_review_now = self._protector.head_needs_review(name, who_now)
+            if contexts_now != contexts or needs_review_now != needs_review:
                 changed = "the protection rules have just changed: try again"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who_now, changed))
 
-        if contexts:
+        if contexts or needs_review:
             seen = await self._reads.read(name, Consistency.LINEARIZABLE)
             if head not in seen.refs:
                 return _rejected(f"{head} is not a branch here: push it first")
+            tip = seen.refs.get(seen.head)
+            if needs_review and tip and tip != seen.refs[head]:
+                return _rejected(
+                    "the default branch moves only by a merge, "
+                    f"so {head} must be at the same commit as {seen.head}"
+                )
             required = Requirement(seen.refs[head].oid, contexts)
-            if head != seen.head:
+            if contexts and head != seen.head:
                 reason = await self._protector.refuses_head(name, head, required)
                 if reason:
                     return _rejected(f"the default branch is {reason}")
@@ -156,6 +179,19 @@ class ReleasePusher(ClientPusher):
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
         return await super().protect(shown_updates(updates), quarantine, revalidation)
+
+
+class PullPusher(ReleasePusher):
+    """Moves a branch together with a pull request's record. The push is the client's in every other
+    respect."""
+
+    obeys_quotas = True
+    recheck: Callable[[Who], None]
+    """Raises if the rights of now no longer allow the merge."""
+
+    async def admit(self) -> None:
+        await super().admit()
+        self.recheck(self._who)
 
 
 class RestorePusher(Pusher):

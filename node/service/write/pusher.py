@@ -8,6 +8,7 @@ from node.catalog.repositories import has_other_end
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import RefName
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from node.protocol.unset import UNSET, Unset
 from node.service.access.authorizer import Access
@@ -66,6 +67,8 @@ class ClientPusher(Pusher):
     obeys_pre_receive = True
     shows_options = True
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
+    merged: RefName | None = None
+    """The base branch of the pull request that the push merges."""
 
     def __init__(
         self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who
@@ -117,5 +120,6 @@ class ClientPusher(Pusher):
             revalidation=revalidation,
             options=self._options,
             runs_program=self.obeys_pre_receive,
+            merged=self.merged,
         )
         return self._judged

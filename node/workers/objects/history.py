@@ -6,7 +6,7 @@ from itertools import islice
 
 from node.common.bounded_dict import BoundedDict
 from node.workers.charsets import text_of
-from node.workers.comparison import Comparison
+from node.workers.comparison import Comparison, merge_bases
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import Absent, Entry, Git, is_plain
 from node.workers.jobs import PARTIAL_CACHE_S
@@ -128,6 +128,28 @@ def compare(git: Git, call: Call) -> CallResult:
         "files": _first_files(git, call, fork, head) if call.page <= 1 and compared.ahead else [],
     }
     return result_of(shown, total=compared.ahead)
+
+
+def commits_ahead(git: Git, call: Call) -> CallResult:
+    """Lists one page of a pull request's commits."""
+    compared = _compared(git, call)
+    commits = [shapes.commit(call, each) for each in parse(git, _page_ahead(git, call, compared))]
+    return result_of(commits, total=compared.ahead)
+
+
+def files_ahead(git: Git, call: Call) -> CallResult:
+    """Lists one page of a pull request's files."""
+    head = git.commit_id(call.oid, call.rev)
+    forks = merge_bases(git, git.commit_id(call.base_oid, call.base), head)
+    if not forks:
+        raise Absent(f"No common ancestor between {call.base} and {call.rev}.")
+    files, shown = _diff(git, call, forks[0], head, _page_of(call))
+    return result_of(shown, total=len(files))
+
+
+def _compared(git: Git, call: Call) -> Comparison:
+    base = git.commit_id(call.base_oid, call.base)
+    return Comparison.of(git, base, git.commit_id(call.oid, call.rev))
 
 
 def _page_ahead(git: Git, call: Call, compared: Comparison) -> list[str]:

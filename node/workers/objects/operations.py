@@ -23,7 +23,15 @@ _READS = (
     reads.refs,
     reads.tags,
 )
-_HISTORY = (history.navigate, history.log, history.summary, history.commit, history.compare)
+_HISTORY = (
+    history.navigate,
+    history.log,
+    history.summary,
+    history.commit,
+    history.compare,
+    history.commits_ahead,
+    history.files_ahead,
+)
 _WALKS = (history.log, history.compare)
 """The operations that may read the commit-graph. A write can depend on ``navigate``."""
 _COMMITS = (

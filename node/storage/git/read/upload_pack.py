@@ -169,8 +169,10 @@ async def export(
 
 
 def _log_arguments(log: Log) -> list[str]:
-    arguments = ["log", "-z", f"-{log.count}", f"--format={log.format}"]
-    if log.count > 1:
+    arguments = ["log", "-z", f"--format={log.format}"]
+    # Git would walk again if it were given a count or an order.
+    arguments.append(f"-{log.count}" if log.walks else "--no-walk=unsorted")
+    if log.count > 1 and log.walks:
         arguments.append("--topo-order")
     if log.paths:
         arguments += ["--name-status", "--no-renames", "--diff-merges=first-parent"]

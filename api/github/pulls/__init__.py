@@ -1,0 +1,1 @@
+"""GitHub's routes for pull requests. They translate, and leave every decision to the service."""

@@ -1,0 +1,51 @@
+"""What the routes of pull requests share: the caller, the path's numbers, and a write's result."""
+
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+
+from api.git.exchange import take_txn
+from api.github.pushes import as_problems, require_committed
+from api.github.request import ApiRequest
+from api.problems import problem
+from api.web.pull_commits import WorkerCommits
+from node.protocol.model.ids import Oid
+from node.protocol.model.names import check_oid
+from node.service.pulls.store import Stored
+from node.service.pulls.writes import Caller, Written
+
+DIGITS_MAX = 16
+
+Value = TypeVar("Value")
+
+
+class Body(msgspec.Struct, forbid_unknown_fields=True):
+    """A field for something that gitquorum lacks, such as labels, is refused and not ignored."""
+
+
+def number_in(req: ApiRequest, part: str = "number") -> int:
+    digits = req.parts[part]
+    if len(digits) > DIGITS_MAX:
+        raise problem("content-absent", "Not Found")
+    return int(digits)
+
+
+async def stored_pull(req: ApiRequest) -> Stored:
+    return await req.service.pulls.reader.get(req.register, number_in(req))
+
+
+async def written(req: ApiRequest, write: Callable[[Caller], Awaitable[Written[Value]]]) -> Value:
+    """Makes a write, and raises unless it is committed."""
+    txn = partial(take_txn, req.request.scope)
+    with as_problems():
+        done = await write(Caller(await req.target(), req.by, WorkerCommits(req), txn))
+    require_committed(req, done.outcome)
+    req.found = done.register
+    return done.value
+
+
+def commit_in(text: str | None) -> Oid | None:
+    """An empty ID, as from an unset variable, is refused. It must not mean the present head."""
+    return None if text is None else check_oid(text.lower())

@@ -1,0 +1,218 @@
+"""Lists, shows, opens, edits and merges pull requests."""
+
+from typing import Literal, cast
+
+from msgspec import UNSET, UnsetType
+from starlette.responses import Response
+
+from api.github import repositories
+from api.github.pulls import shapes
+from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
+from api.github.request import ApiRequest
+from api.problems import Problem, problem
+from api.web.pull_commits import WorkerCommits
+from api.web.revisions import Rev
+from node.pulls.records import Method, Pull
+from node.service.pulls.merging import MergeWish
+from node.service.pulls.reads import Selection
+from node.service.pulls.requests import Changes, Proposal
+from node.workers.objects.calls import CallResult
+
+_NO_FORKS = "Validation Failed: the head must be a branch of this repository, and not of a fork."
+
+
+class _NewPull(Body):
+    title: str
+    head: str
+    base: str
+    body: str | None = None
+    draft: bool = False
+    maintainer_can_modify: bool = False
+    """This has no meaning without forks: every writer can push to the branch."""
+
+
+class _Changes(Body):
+    title: str | None = None
+    body: str | UnsetType | None = UNSET
+    base: str | None = None
+    state: Literal["open", "closed"] | None = None
+    draft: bool | None = None
+    maintainer_can_modify: bool = False
+
+
+class _Merge(Body):
+    commit_title: str | None = None
+    commit_message: str | None = None
+    sha: str | None = None
+    merge_method: Method = "merge"
+
+
+class _Update(Body):
+    expected_head_sha: str | None = None
+
+
+class _Reviewers(Body):
+    reviewers: tuple[str, ...] = ()
+    team_reviewers: tuple[str, ...] = ()
+
+
+async def index(req: ApiRequest) -> Response:
+    sort = req.choice("sort", "created", "updated")
+    direction = req.choice(
+        "direction", *(("desc", "asc") if sort == "created" else ("asc", "desc"))
+    )
+    head = _branch_in(req, req.query("head"))
+    if head is None:
+        return req.answer([])
+    wanted = Selection(
+        state=cast(
+            "Literal['open', 'closed', 'all']", req.choice("state", "open", "closed", "all")
+        ),
+        head=head,
+        base=req.query("base"),
+        by_update=sort == "updated",
+        ascending=direction == "asc",
+    )
+    return await _listed(req, wanted)
+
+
+async def of_commit(req: ApiRequest, commit: str) -> Response:
+    """Lists the requests that have landed a commit, or whose head it is."""
+    return await _listed(req, Selection("all", commit=commit)) if commit else req.answer([])
+
+
+async def _listed(req: ApiRequest, wanted: Selection) -> Response:
+    paging = req.paging()
+    page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
+    req.link(paging, page.total)
+    repository = repositories.summary(req, req.register)
+    return req.answer([shapes.summary(req, pull, repository) for pull in page.pulls])
+
+
+def _branch_in(req: ApiRequest, head: str) -> str | None:
+    """Removes the owner from ``owner:branch``. Returns ``None`` if it is another owner."""
+    owner, colon, branch = head.rpartition(":")
+    own = req.access_state.lists.subject(req.register.repository).partition("/")[0]
+    is_own = req.access_state.present_owner(owner.lower()) == req.access_state.present_owner(own)
+    return branch.removeprefix("refs/heads/") if is_own or not colon else None
+
+
+async def show(req: ApiRequest) -> Response:
+    pull = (await stored_pull(req)).pull
+    if req.media in ("diff", "patch"):
+        return req.answer(await _compared(req, pull, "compare"), media_type="text/plain")
+    if not pull.is_open:
+        return req.answer(shapes.full(req, pull, pull.size))
+
+    reader = req.service.pulls.reader
+    commits = WorkerCommits(req)
+    size = await reader.size_of(req.register, pull, commits)
+    judged = await reader.judged(req.register, pull, req.who, commits)
+    return req.answer(shapes.full(req, pull, size, judged))
+
+
+async def contents(operation: str, req: ApiRequest) -> Response:
+    """Lists a request's commits or files."""
+    pull = (await stored_pull(req)).pull
+    paging = req.paging()
+    result = await _compared(req, pull, operation, page=paging.page, per_page=paging.size)
+    req.link(paging, result.total)
+    return req.answer(result)
+
+
+async def _compared(req: ApiRequest, pull: Pull, operation: str, **more: int) -> CallResult:
+    """If garbage collection has removed a merged head, shows what has landed instead."""
+    base = Rev(pull.base_oid, pull.base_oid)
+    try:
+        return await req.run(operation, Rev(pull.head_oid, pull.head_oid), "", base, **more)
+    except Problem as absent:
+        if absent.kind.slug != "content-absent" or pull.evidence is None:
+            raise
+    landed = pull.evidence.commit
+    return await req.run(operation, Rev(landed, landed), "", base, **more)
+
+
+async def create(req: ApiRequest) -> Response:
+    asked = req.decode_body(_NewPull)
+    head: str | None = asked.head.removeprefix("refs/heads/")
+    if ":" in asked.head:
+        await req.read_repository()
+        head = _branch_in(req, asked.head)
+    if head is None:
+        raise problem("invalid-request", _NO_FORKS)
+    base = asked.base.removeprefix("refs/heads/")
+    proposal = Proposal(asked.title, head, base, asked.body, asked.draft)
+    pull = (await written(req, lambda by: req.service.pulls.requests.open(by, proposal))).pull
+    req.headers["location"] = f"{req.api_url}/pulls/{pull.number}"
+    return req.answer(shapes.full(req, pull, pull.size), 201)
+
+
+async def update(req: ApiRequest) -> Response:
+    asked = req.decode_body(_Changes)
+    base = asked.base and asked.base.removeprefix("refs/heads/")
+    changes = Changes(asked.title, asked.body, base, asked.draft, asked.state)
+    requests = req.service.pulls.requests
+    pull = (await written(req, lambda by: requests.edit(by, number_in(req), changes))).pull
+    size = await req.service.pulls.reader.size_of(req.register, pull, WorkerCommits(req))
+    return req.answer(shapes.full(req, pull, size))
+
+
+async def is_merged(req: ApiRequest) -> Response:
+    if (await stored_pull(req)).pull.state != "merged":
+        raise problem("content-absent", "Not Found: the request is not merged.")
+    return req.answer(None, 204)
+
+
+async def merge(req: ApiRequest) -> Response:
+    asked = req.decode_body(_Merge)
+    wish = MergeWish(
+        asked.merge_method, commit_in(asked.sha), asked.commit_title, asked.commit_message
+    )
+    merges = req.service.pulls.merges
+    pull = (await written(req, lambda by: merges.merge(by, number_in(req), wish))).pull
+    assert pull.evidence is not None
+    message = "Pull Request successfully merged"
+    return req.answer({"sha": pull.evidence.commit, "merged": True, "message": message})
+
+
+async def update_branch(req: ApiRequest) -> Response:
+    """The branch has moved when this answers, although GitHub's status for it is 202."""
+    head = commit_in(req.decode_body(_Update).expected_head_sha)
+    merges = req.service.pulls.merges
+    pull = (await written(req, lambda by: merges.update_branch(by, number_in(req), head))).pull
+    url = f"{req.api_url}/pulls/{pull.number}"
+    return req.answer({"message": "Updating pull request branch.", "url": url}, 202)
+
+
+async def reviewers(req: ApiRequest) -> Response:
+    pull = (await stored_pull(req)).pull
+    return req.answer({"users": [shapes.user(req, each) for each in pull.reviewers], "teams": []})
+
+
+async def add_reviewers(req: ApiRequest) -> Response:
+    logins = _reviewers_in(req)
+    requests = req.service.pulls.requests
+    pull = (await written(req, lambda by: requests.ask(by, number_in(req), logins))).pull
+    return req.answer(shapes.summary(req, pull), 201)
+
+
+async def remove_reviewers(req: ApiRequest) -> Response:
+    logins = _reviewers_in(req)
+    requests = req.service.pulls.requests
+    pull = (await written(req, lambda by: requests.stop_asking(by, number_in(req), logins))).pull
+    return req.answer(shapes.summary(req, pull))
+
+
+def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:
+    asked = req.decode_body(_Reviewers)
+    if asked.team_reviewers:
+        raise problem(
+            "invalid-request", "Validation Failed: a review can be requested only from accounts."
+        )
+    return asked.reviewers
+
+
+async def labels(req: ApiRequest) -> Response:
+    """There never are any."""
+    await stored_pull(req)
+    return req.answer([])

@@ -1,0 +1,48 @@
+"""The routes of pull requests, below a repository's path. The service checks further rights."""
+
+from functools import partial
+
+from api.authorization import Needs, On
+from api.github.pulls import comments, requests, reviews
+from api.web.addresses import ADMIN, FETCH, WRITE
+from node.access.rules import Right
+
+_COMMENT = Needs(Right.READ, On.REPOSITORY)
+_PULL = "/pulls/{number:int}"
+_ISSUE = "/issues/{number:int}"
+_REVIEW = _PULL + "/reviews/{review:int}"
+_ON_LINE = "/pulls/comments/{comment:int}"
+_IN_CONVERSATION = "/issues/comments/{comment:int}"
+
+ROUTES = (
+    ("GET", "/pulls", FETCH, requests.index),
+    ("POST", "/pulls", WRITE, requests.create),
+    ("GET", _PULL, FETCH, requests.show),
+    ("PATCH", _PULL, WRITE, requests.update),
+    ("GET", _PULL + "/commits", FETCH, partial(requests.contents, "commits_ahead")),
+    ("GET", _PULL + "/files", FETCH, partial(requests.contents, "files_ahead")),
+    ("GET", _PULL + "/merge", FETCH, requests.is_merged),
+    ("PUT", _PULL + "/merge", WRITE, requests.merge),
+    ("PUT", _PULL + "/update-branch", WRITE, requests.update_branch),
+    ("GET", _PULL + "/requested_reviewers", FETCH, requests.reviewers),
+    ("POST", _PULL + "/requested_reviewers", WRITE, requests.add_reviewers),
+    ("DELETE", _PULL + "/requested_reviewers", WRITE, requests.remove_reviewers),
+    ("GET", _ISSUE + "/labels", FETCH, requests.labels),
+    ("GET", _PULL + "/reviews", FETCH, reviews.index),
+    ("POST", _PULL + "/reviews", _COMMENT, reviews.create),
+    ("GET", _REVIEW, FETCH, reviews.show),
+    ("PUT", _REVIEW, _COMMENT, reviews.update),
+    ("PUT", _REVIEW + "/dismissals", ADMIN, reviews.dismiss),
+    ("GET", _REVIEW + "/comments", FETCH, reviews.comments_of),
+    ("GET", _PULL + "/comments", FETCH, partial(comments.index, "line")),
+    ("POST", _PULL + "/comments", _COMMENT, comments.create_on_line),
+    ("POST", _PULL + "/comments/{comment:int}/replies", _COMMENT, comments.reply),
+    ("GET", _ON_LINE, FETCH, partial(comments.show, "line")),
+    ("PATCH", _ON_LINE, _COMMENT, partial(comments.update, "line")),
+    ("DELETE", _ON_LINE, _COMMENT, partial(comments.delete, "line")),
+    ("GET", _ISSUE + "/comments", FETCH, partial(comments.index, "conversation")),
+    ("POST", _ISSUE + "/comments", _COMMENT, comments.create),
+    ("GET", _IN_CONVERSATION, FETCH, partial(comments.show, "conversation")),
+    ("PATCH", _IN_CONVERSATION, _COMMENT, partial(comments.update, "conversation")),
+    ("DELETE", _IN_CONVERSATION, _COMMENT, partial(comments.delete, "conversation")),
+)

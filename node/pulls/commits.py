@@ -1,0 +1,108 @@
+"""What pull requests need to know about commits. Git finds that out in a worker process.
+
+Every answer depends only on the IDs in its question, so it can be cached for good.
+"""
+
+from collections.abc import Sequence
+from typing import Protocol
+
+from msgspec import Struct
+
+from node.protocol.model.ids import Oid
+from node.protocol.model.register import Register
+from node.pulls.records import Anchor, Method, Side, Size
+
+REBASED_MAX = 100
+"""How many commits the method ``rebase`` replays."""
+
+
+class Diff(Struct, frozen=True):
+    """The diff from ``fork`` to ``head``, which a reviewer has seen."""
+
+    fork: str
+    head: Oid
+
+
+class Comparison(Struct, frozen=True):
+    forks: tuple[Oid, ...]
+    """The merge bases. The request shows the diff from the first."""
+    size: Size
+
+
+class Assessment(Struct, frozen=True):
+    """What a merge of a head into a base would give."""
+
+    forks: tuple[Oid, ...]
+    tree: str = ""
+    """The merged tree. It is empty if there is none, and ``obstacle`` then says why."""
+    obstacle: str = ""
+    equal: tuple[Diff, ...] = ()
+    """The given diffs that yield exactly ``tree`` if they are applied to the base."""
+    gone: tuple[Diff, ...] = ()
+    """The given diffs whose commits garbage collection has removed."""
+
+
+class Order(Struct, frozen=True):
+    """How to make the commits that land."""
+
+    method: Method
+    committer: str
+    author: str
+    """The author of a squashed commit, unless all of its commits have the same one."""
+    title: str
+    message: str | None
+
+
+class Landing(Struct, frozen=True):
+    """New commits whose last tree is the assessment's. There are none if ``commit`` is empty."""
+
+    assessment: Assessment
+    size: Size = Size()
+    commit: str = ""
+    pack: bytes = b""
+    obstacle: str = ""
+    """Why this method cannot give that tree."""
+
+
+class Place(Struct, frozen=True):
+    """Where a reviewer wants a comment: at a line of one side, or at a position in the diff."""
+
+    path: str
+    side: Side = "RIGHT"
+    line: int | None = None
+    start_line: int | None = None
+    position: int | None = None
+
+
+class Moved(Struct, frozen=True):
+    """Where an anchor's lines are now."""
+
+    line: int
+    start_line: int | None
+    position: int | None
+
+
+class Commits(Protocol):
+    """Answers about one repository. Methods raise ``EditRefused`` if a commit does not exist."""
+
+    async def compare(self, register: Register, base: Oid, head: Oid) -> Comparison: ...
+
+    async def fork(self, register: Register, base: Oid, head: Oid) -> str:
+        """Returns the first of ``Comparison.forks``, or an empty string."""
+
+    async def assess(
+        self, register: Register, base: Oid, head: Oid, diffs: Sequence[Diff]
+    ) -> Assessment: ...
+
+    async def land(
+        self, register: Register, base: Oid, head: Oid, diffs: Sequence[Diff], order: Order
+    ) -> Landing: ...
+
+    async def anchor(
+        self, register: Register, diff: Diff, places: Sequence[Place]
+    ) -> Sequence[Anchor]: ...
+
+    async def follow(
+        self, register: Register, base: Oid, head: Oid, anchors: Sequence[Anchor]
+    ) -> Sequence[Moved | None]:
+        """Returns ``None`` for an anchor that is outdated, because its lines have changed."""

@@ -1,0 +1,58 @@
+"""Who may do what in a pull request. People are compared by their accounts' present names."""
+
+from collections.abc import Iterable
+
+from node.access.protect import lists_client
+from node.access.rules import CLUSTER, Right, Who, client_of, right_of
+from node.access.state import AccessState
+from node.protocol.model.ids import RepoId
+from node.pulls.records import Pull
+
+
+def login_of(who: Who) -> str:
+    """Returns the name under which a client's words are stored: its account, or else its token."""
+    return client_of(who.name) or who.name
+
+
+def is_account(access: AccessState, who: Who) -> bool:
+    return who.holder != CLUSTER and access.user(who.holder) is not None
+
+
+def is_among(access: AccessState, login: str, logins: Iterable[str]) -> bool:
+    return present(access, login) in {present(access, each) for each in logins}
+
+
+def present(access: AccessState, login: str) -> str:
+    return login if "/" in login else access.present_owner(login)
+
+
+def right_now(access: AccessState, login: str, repository: RepoId) -> Right:
+    """Returns what an account may do with its best credential. A disabled one may do nothing."""
+    who = _as_client(access, login)
+    return right_of(access, who, repository) if who else Right.NONE
+
+
+def is_approver(
+    access: AccessState, login: str, repository: RepoId, approvers: Iterable[str]
+) -> bool:
+    who = _as_client(access, login)
+    if who is None:
+        return False
+    return lists_client(access, who, right_of(access, who, repository), approvers)
+
+
+def _as_client(access: AccessState, login: str) -> Who | None:
+    account = present(access, login)
+    user = access.user(account)
+    return Who(account, Right.ADMIN, account) if user and not user.disabled else None
+
+
+def disqualification(access: AccessState, pull: Pull, login: str, repository: RepoId) -> str:
+    """Returns why this person cannot be the request's second person, or an empty string."""
+    if is_among(access, login, [pull.author]):
+        return "is the request's author"
+    if is_among(access, login, pull.pushers):
+        return f"has pushed to {pull.head}"
+    if right_now(access, login, repository) < Right.WRITE:
+        return "is not an account that may write to the repository"
+    return ""

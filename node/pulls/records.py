@@ -1,0 +1,211 @@
+"""The stored records of pull requests, and their limits.
+
+Only what people have said or done is stored. An open request's head is its branch, and whether an
+approval counts is computed when somebody asks. Accounts are stored under their names of that time.
+"""
+
+from typing import Literal
+
+from msgspec import Struct
+
+from node.protocol.model.ids import Oid, RefName
+
+TITLE_LENGTH_MAX = 256
+BODY_LENGTH_MAX = 65_536
+OPEN_MAX = 1000
+"""How many requests of one repository may be open."""
+NUMBER_MAX = 10**9
+COMMENTS_MAX = 1000
+"""How many comments and texts of reviews one request may have."""
+COMMENTS_BYTES_MAX = 4 * 1024**2
+REVIEWS_MAX = 500
+VERDICTS_RESERVED = 100
+"""So many of a request's reviews are kept for verdicts, because readers can write the others."""
+REVIEWERS_MAX = 15
+IDS_PER_REQUEST = 10**6
+"""The ID of a review or a comment begins with its request's number, so it needs no index."""
+
+State = Literal["open", "closed", "merged"]
+Verdict = Literal["approved", "changes_requested", "commented"]
+Method = Literal["merge", "squash", "rebase"]
+Side = Literal["LEFT", "RIGHT"]
+
+
+class _Record(Struct, frozen=True, omit_defaults=True):
+    pass
+
+
+class Dismissal(_Record, frozen=True):
+    by: str
+    at_ms: int
+    comment: int
+    """The ID of the comment that gives the reason."""
+
+
+class Review(_Record, frozen=True):
+    """A verdict on the diff from ``fork`` to ``head``. Its text is the comment with the same ID."""
+
+    id: int
+    author: str
+    verdict: Verdict
+    base: str
+    head: Oid
+    fork: str
+    """The merge base, or an empty string if there was none."""
+    at_ms: int
+    dismissal: Dismissal | None = None
+
+
+class Anchor(_Record, frozen=True):
+    """The lines that a comment was written on."""
+
+    path: str
+    side: Side
+    line: int
+    head: Oid
+    fork: Oid
+    """``line`` is in this commit if the side is ``LEFT``, and otherwise in ``head``."""
+    hunk: str
+    """The last lines of the diff up to ``line``. They outlast the commits."""
+    start_line: int | None = None
+    position: int | None = None
+    """The line's place in the file's diff, if the diff shows it."""
+
+    @property
+    def commit(self) -> Oid:
+        return self.fork if self.side == "LEFT" else self.head
+
+
+class Comment(_Record, frozen=True):
+    id: int
+    author: str
+    body: str
+    created_ms: int
+    updated_ms: int
+    kind: Literal["conversation", "line", "review"] = "conversation"
+    review: int | None = None
+    """The review with which a line's comment was sent."""
+    reply_to: int | None = None
+    anchor: Anchor | None = None
+
+
+class CommentEntry(Struct, frozen=True, array_like=True):
+    """What a request's own record knows about one of its comments."""
+
+    id: int
+    kind: Literal["conversation", "line", "review"]
+    size_bytes: int
+
+
+class Size(_Record, frozen=True):
+    commits: int = 0
+    additions: int = 0
+    deletions: int = 0
+    changed_files: int = 0
+
+
+class CountedStatus(_Record, frozen=True):
+    context: str
+    state: str
+    reporter: str
+
+
+class Evidence(_Record, frozen=True):
+    """What was true when the base branch moved. It is written with that move, and never edited."""
+
+    merged_by: str
+    """The credential, as in the repository's history."""
+    method: Method
+    commit: Oid
+    """The base branch's new tip. Its former tip is the request's ``base_oid``."""
+    approvers: tuple[str, ...] = ()
+    """The accounts whose approvals counted."""
+    statuses: tuple[CountedStatus, ...] = ()
+    """The head's latest statuses: those that a rule required, and then the others."""
+    approvals_required: int | None = None
+    """The highest number that a rule demanded, or ``None`` if no rule demanded a request."""
+    exempt: bool = False
+    """Whether the approvals fell short, and a rule's ``skip_review`` allowed that."""
+
+
+class Pull(_Record, frozen=True):
+    number: int
+    author: str
+    title: str
+    head: str
+    base: str
+    """``head`` and ``base`` are the short names of branches."""
+    head_oid: Oid
+    base_oid: Oid
+    """The tips at the latest write. They count once the request is closed, or a branch is gone."""
+    created_ms: int
+    updated_ms: int
+    state: State = "open"
+    body: str | None = None
+    draft: bool = False
+    closed_ms: int = 0
+    pushers: tuple[str, ...] = ()
+    pushed_oid: Oid | None = None
+    """The tip up to which ``pushers`` is complete. Later pushes are in the repository's history."""
+    updaters: tuple[str, ...] = ()
+    """Who has had the present base merged into the branch. That is no push while the base stays."""
+    reviewers: tuple[str, ...] = ()
+    """The accounts from which a review is requested."""
+    reviews: tuple[Review, ...] = ()
+    comments: tuple[CommentEntry, ...] = ()
+    last_id: int = 0
+    """How many IDs the request has given to reviews and comments."""
+    size: Size = Size()
+    """The size of the change, which is stored when the request is closed."""
+    evidence: Evidence | None = None
+
+    @property
+    def is_open(self) -> bool:
+        return self.state == "open"
+
+    @property
+    def head_ref(self) -> RefName:
+        return branch_ref(self.head)
+
+    @property
+    def base_ref(self) -> RefName:
+        return branch_ref(self.base)
+
+
+class Summary(Struct, frozen=True, array_like=True, gc=False):
+    """An entry of an index: enough to select, sort and advertise requests without their records."""
+
+    number: int
+    state: State
+    head: str
+    base: str
+    head_oid: Oid
+    updated_ms: int
+    commit: Oid | None
+    """The commit that a merge has landed."""
+
+    @classmethod
+    def of(cls, pull: Pull) -> "Summary":
+        landed = pull.evidence.commit if pull.evidence else None
+        return cls(
+            pull.number, pull.state, pull.head, pull.base, pull.head_oid, pull.updated_ms, landed
+        )
+
+
+class Counter(_Record, frozen=True):
+    last: int = 0
+    """The highest number that was given to a request, here or at the source of an import."""
+    revision: int = 0
+    """Increased by every write that gives a pair of branches an open request. Two such writes
+    therefore conflict, and cannot both take the same pair."""
+    skipped: int = 0
+    """How many numbers an import has left unused."""
+
+
+def branch_ref(name: str) -> RefName:
+    return RefName(f"refs/heads/{name}")
+
+
+def number_of_id(identifier: int) -> int:
+    """Returns the number of the request that has this review or comment."""
+    return identifier // IDS_PER_REQUEST

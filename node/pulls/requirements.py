@@ -1,0 +1,207 @@
+"""Lists what keeps a pull request from being merged. Every answer and the merge itself use this.
+
+An approval counts if the diff that its author has seen, applied to the base's present tip, gives
+exactly the tree that will land. So it survives other merges and a clean rebase, and nothing that
+changes the result. Rights are those of now.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from enum import Enum
+from typing import NamedTuple
+
+from node.access.protect import Rule, lists_client
+from node.access.records import EVERY_WRITER
+from node.access.rules import Who, right_of
+from node.access.state import AccessState
+from node.protocol.model.ids import Oid, RepoId
+from node.pulls import people
+from node.pulls.commits import Assessment, Diff
+from node.pulls.records import Pull, Review
+
+
+class Lack(Enum):
+    """The kind of an unmet requirement. The most basic kinds come first."""
+
+    CLOSED = "closed"
+    BRANCH = "branch"
+    """The head or the base branch was deleted."""
+    NOTHING_TO_MERGE = "nothing-to-merge"
+    CONFLICT = "conflict"
+    DRAFT = "draft"
+    VETO = "veto"
+    APPROVALS = "approvals"
+    BEHIND = "behind"
+    STATUSES = "statuses"
+
+
+class Unmet(NamedTuple):
+    lack: Lack
+    reason: str
+    """What is missing, and what to do."""
+
+
+@dataclass(frozen=True, slots=True)
+class Case:
+    """Everything on which the judgment of a request depends, except the rights."""
+
+    repository: RepoId
+    pull: Pull
+    base: Oid | None
+    head: Oid | None
+    """The branches' tips, or ``None`` for a deleted branch."""
+    assessment: Assessment | None
+    """It is ``None`` only if the request is closed, or a branch is missing."""
+    rules: Sequence[Rule]
+    """The rules that cover the base branch."""
+    lacking_statuses: str
+    """Why the head fails the statuses that the rules require of this client."""
+
+
+class Judgment(NamedTuple):
+    unmet: Sequence[Unmet]
+    approvers: tuple[str, ...] = ()
+    """The accounts whose approvals count."""
+    ignored: Mapping[int, str] = {}
+    """Why an approval does not count, by the review's ID."""
+    is_exempt: bool = False
+    """Whether approvals are missing that this client may do without."""
+
+
+def judge(access: AccessState, who: Who, case: Case) -> Judgment:
+    """Judges a merge by the client ``who``."""
+    pull = case.pull
+    if obstacle := _obstacle(case):
+        return Judgment([obstacle])
+    assert case.assessment is not None
+
+    unmet = []
+    if pull.draft:
+        unmet.append(Unmet(Lack.DRAFT, "The request is still a draft: mark it as ready"))
+    verdicts = standing_verdicts(access, pull)
+    unmet += [_veto(access, each) for each in verdicts if each.verdict == "changes_requested"]
+
+    approvals = [each for each in verdicts if each.verdict == "approved"]
+    ignored = {each.id: why for each in approvals if (why := _flaw(access, case, each))}
+    approvers = tuple(
+        people.present(access, each.author) for each in approvals if each.id not in ignored
+    )
+
+    is_exempt = False
+    has = right_of(access, who, case.repository)
+    for rule in case.rules:
+        is_bypassed = lists_client(access, who, has, rule.protection.bypass)
+        is_behind = case.base not in case.assessment.forks
+        if rule.protection.approvals is None:
+            if rule.protection.statuses and is_behind and not is_bypassed:
+                unmet.append(Unmet(Lack.BEHIND, only_fast_forward(pull)))
+            continue
+        if missing := _missing_approvals(access, case, rule, approvers):
+            if lists_client(access, who, has, rule.protection.skip_review):
+                is_exempt = True
+            else:
+                unmet.append(Unmet(Lack.APPROVALS, "; ".join([missing, *ignored.values()])))
+        if rule.protection.strict and is_behind and not is_bypassed:
+            reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
+            unmet.append(Unmet(Lack.BEHIND, reason))
+    if case.lacking_statuses:
+        unmet.append(Unmet(Lack.STATUSES, case.lacking_statuses))
+    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt)
+
+
+def only_fast_forward(pull: Pull) -> str:
+    """Explains a rule without approvals, which wants its statuses on the branch's new commit."""
+    return (
+        f"A rule requires statuses on the very commit that {pull.base} moves to, so only a "
+        "fast-forward can land: rebase the branch, and use the method rebase. With "
+        "'gitquorum repo protect --approvals 0', the rule judges the request's head instead"
+    )
+
+
+def standing_verdicts(access: AccessState, pull: Pull) -> list[Review]:
+    """Returns each reviewer's latest verdict, unless it was dismissed. A comment changes none."""
+    latest = {
+        people.present(access, review.author): review
+        for review in pull.reviews
+        if review.verdict != "commented"
+    }
+    return [review for review in latest.values() if review.dismissal is None]
+
+
+def approved_diffs(access: AccessState, pull: Pull) -> list[Diff]:
+    """Returns the diffs that the assessment must apply to the base."""
+    approvals = (each for each in standing_verdicts(access, pull) if each.verdict == "approved")
+    return list(dict.fromkeys(Diff(each.fork, each.head) for each in approvals if each.fork))
+
+
+def _obstacle(case: Case) -> Unmet | None:
+    """Returns why there is no result that anybody could approve."""
+    pull = case.pull
+    if pull.state == "merged":
+        return Unmet(Lack.CLOSED, "The request is already merged")
+    if pull.state == "closed":
+        return Unmet(Lack.CLOSED, "The request is closed: reopen it first")
+    if case.head is None:
+        reason = f"The branch {pull.head} was deleted: push it again, or close the request"
+        return Unmet(Lack.BRANCH, reason)
+    if case.base is None:
+        reason = f"The base branch {pull.base} was deleted: choose another, or close the request"
+        return Unmet(Lack.BRANCH, reason)
+    assert case.assessment is not None
+    if case.head in case.assessment.forks:
+        reason = f"The base {pull.base} already has every commit of {pull.head}: close the request"
+        return Unmet(Lack.NOTHING_TO_MERGE, reason)
+    if not case.assessment.tree:
+        return Unmet(Lack.CONFLICT, case.assessment.obstacle)
+    return None
+
+
+def _veto(access: AccessState, review: Review) -> Unmet:
+    name = people.present(access, review.author)
+    reason = f"Changes are requested by {name}, who must approve, unless an admin dismisses that"
+    return Unmet(Lack.VETO, reason)
+
+
+def _flaw(access: AccessState, case: Case, approval: Review) -> str:
+    """Returns why an approval does not count, or an empty string."""
+    assert case.assessment is not None
+    pull = case.pull
+    name = people.present(access, approval.author)
+    seen = Diff(approval.fork, approval.head)
+    if why := people.disqualification(access, pull, approval.author, case.repository):
+        return f"{name} {why}"
+    if pull.pushed_oid != case.head:
+        author = people.present(access, pull.author)
+        return (
+            f"it is not known whether {name} has pushed to {pull.head}, "
+            f"so {author} must push to it, or close and reopen the request"
+        )
+    if approval.base != pull.base:
+        return f"{name} has approved a merge into {approval.base}, and must review again"
+    if seen in case.assessment.gone:
+        return f"the commit that {name} has approved is gone, so {name} must review again"
+    if seen in case.assessment.equal:
+        return ""
+    if approval.head == case.head and len(case.assessment.forks) > 1:
+        return (
+            f"the branches have several merge bases, so the result is not the diff that {name} has "
+            f"approved; merge {pull.base} into {pull.head}, and ask for a new review"
+        )
+    return f"the result has changed since {name} approved {approval.head[:12]}"
+
+
+def _missing_approvals(
+    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str]
+) -> str:
+    """Renovate recognizes this refusal by the words "approving review"."""
+    wanted = rule.protection.approvals or 0
+    listed = rule.protection.approvers
+    counted = [
+        name for name in approvers if people.is_approver(access, name, case.repository, listed)
+    ]
+    if len(counted) >= wanted:
+        return ""
+    reviews = "1 approving review is" if wanted == 1 else f"{wanted} approving reviews are"
+    whose = "" if listed == EVERY_WRITER else f" from {' or '.join(listed) or 'nobody'}"
+    by_owner = f" by the rules of {rule.owner}" if rule.owner else ""
+    return f"At least {reviews} required{whose}{by_owner}, and the request has {len(counted)}"

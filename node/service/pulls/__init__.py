@@ -1,0 +1,1 @@
+"""Reads and writes pull requests, which are stored in hidden refs."""

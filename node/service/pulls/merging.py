@@ -1,0 +1,240 @@
+"""Merges a pull request, and updates its branch. Each is one atomic push by the client:
+
+    the branch that moves   from the tip that was merged onto, to the result
+    the other branch        stays at the commit that was merged
+    the request's record    from the version that was judged, to the one with the evidence
+
+If any of them has moved, nothing is written, and the request is judged again. So a merge cannot
+overtake an acknowledged push or veto, and a request is merged exactly if its base has moved.
+"""
+
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from node.access.rules import Decision, Right, Ruling, Who
+from node.ports.errors import AccessRefused, EditRefused
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.metadata_refs import is_metadata
+from node.protocol.model.reasons import Reason
+from node.pulls import people
+from node.pulls.commits import Landing, Order
+from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
+from node.pulls.errors import HeadMoved, NotMergeable
+from node.pulls.records import CountedStatus, Evidence, Method, Pull
+from node.pulls.requirements import Case, Judgment, approved_diffs, judge, only_fast_forward
+from node.service.access.authorizer import Access
+from node.service.metadata.commits import joined_packs
+from node.service.metadata.required import RequiredStatuses
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import Stored
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+from node.service.write.client_pushes import ClientPushes
+from node.service.write.command import Command, PushRequest
+from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
+from node.service.write.push import as_stream
+
+STATUSES_KEPT = 100
+"""How many statuses the evidence keeps, besides the required ones."""
+HOOK_OUTPUT_MAX = 300
+_STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MOVED)
+
+
+@dataclass(frozen=True, slots=True)
+class MergeWish:
+    method: Method = "merge"
+    head: str | None = None
+    """If it is given, the branch must be at this commit."""
+    title: str | None = None
+    message: str | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class _Move:
+    ref: RefName
+    old: Oid
+    landing: Landing
+    other: RefName
+    """The branch that is merged, which must stay at its tip."""
+    is_merge: bool
+    recheck: Callable[[Who], None] = lambda who: None
+
+
+class Merges:
+    """Methods raise ``NodeError``."""
+
+    def __init__(
+        self,
+        reader: PullReader,
+        writer: PullWriter,
+        pushes: ClientPushes,
+        statuses: RequiredStatuses,
+        access: Access,
+    ) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._pushes = pushes
+        self._statuses = statuses
+        self._access = access
+
+    async def merge(self, caller: Caller, number: int, wish: MergeWish) -> Written[Edited]:
+        """Raises ``NotMergeable`` and ``HeadMoved`` too."""
+        title = checked_title(wish.title) if wish.title else None
+        check_body(wish.message)
+
+        async def once(attempt: Attempt) -> Written[Edited] | None:
+            register = attempt.register
+            # An approver who was disabled through another node must not count.
+            await self._access.require_fresh()
+            stored = await self._reader.get(register, number)
+            pull = await self._reader.with_pushers(register, stored.pull)
+            landing = None
+            if self._reader.has_branches(register, pull):
+                _check_head(pull, wish.head)
+                order = self._order(attempt, pull, wish, title)
+                diffs = approved_diffs(self._access.state, pull)
+                landing = await caller.commits.land(
+                    register, pull.base_oid, pull.head_oid, diffs, order
+                )
+            assessment = landing.assessment if landing else None
+            case = await self._reader.case(register, pull, attempt.who, assessment)
+            judgment = judge(self._access.state, attempt.who, case)
+            if judgment.unmet:
+                raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
+            assert landing is not None, "a request without its branches has an unmet requirement"
+            self._check_method(attempt, case, landing)
+
+            def recheck(who: Who) -> None:
+                is_same = self._reader.rules(register, pull) == case.rules
+                if not is_same or judge(self._access.state, who, case) != judgment:
+                    reason = "the rules or an approver's rights have just changed: try again"
+                    raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+            evidence = await self._evidence(attempt, case, judgment, wish.method, landing)
+            edited = Edited(pull)
+            edited.change(
+                state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
+            )
+            move = _Move(pull.base_ref, pull.base_oid, landing, pull.head_ref, True, recheck)
+            return await self._push(caller, attempt, stored, edited, move)
+
+        return await self._writer.run(caller, Right.WRITE, "merges", once)
+
+    def _order(self, attempt: Attempt, pull: Pull, wish: MergeWish, title: str | None) -> Order:
+        author = people.present(self._access.state, pull.author)
+        message = wish.message
+        if wish.method == "merge":
+            title = title or f"Merge pull request #{pull.number} from {pull.head}"
+            message = pull.title if message is None else message
+        title = title or f"{pull.title} (#{pull.number})"
+        return Order(wish.method, attempt.login, author, title, message)
+
+    def _check_method(self, attempt: Attempt, case: Case, landing: Landing) -> None:
+        if not landing.commit:
+            raise NotMergeable(landing.obstacle)
+        plain = [rule for rule in case.rules if rule.protection.approvals is None]
+        needs_own = self._reader.required_statuses(attempt.register, attempt.who, plain)
+        if needs_own and landing.commit != case.head:
+            raise NotMergeable(only_fast_forward(case.pull))
+
+    async def _evidence(
+        self, attempt: Attempt, case: Case, judgment: Judgment, method: Method, landing: Landing
+    ) -> Evidence:
+        register = attempt.register
+        contexts = self._reader.required_statuses(register, attempt.who, case.rules)
+        required, others = await self._statuses.counted(register, case.pull.head_oid, contexts)
+        statuses = tuple(
+            CountedStatus(each.context, each.state, each.creator)
+            for each in (*required, *others[:STATUSES_KEPT])
+        )
+        numbers = [rule.protection.approvals for rule in case.rules]
+        return Evidence(
+            merged_by=attempt.who.name,
+            method=method,
+            commit=Oid(landing.commit),
+            approvers=judgment.approvers,
+            statuses=statuses,
+            approvals_required=max((each for each in numbers if each is not None), default=None),
+            exempt=judgment.is_exempt,
+        )
+
+    async def update_branch(self, caller: Caller, number: int, head: str | None) -> Written[Edited]:
+        """Merges the base into the request's branch. ``head`` is as in ``MergeWish``."""
+
+        async def once(attempt: Attempt) -> Written[Edited] | None:
+            register = attempt.register
+            stored = await self._reader.get(register, number)
+            pull = await self._reader.with_pushers(register, stored.pull)
+            check_open(pull, "its branch cannot be updated")
+            if not self._reader.has_branches(register, pull):
+                raise EditRefused(f"{pull.head} or {pull.base} was deleted")
+            if head not in (None, pull.head_oid):
+                raise custom("expected head sha didn't match current head ref")
+            title = f"Merge branch '{pull.base}' into {pull.head}"
+            order = Order("merge", attempt.login, attempt.login, title, None)
+            landing = await caller.commits.land(register, pull.head_oid, pull.base_oid, (), order)
+            if pull.base_oid in landing.assessment.forks:
+                raise custom("There are no new commits on the base branch")
+            if not landing.commit:
+                raise custom(landing.obstacle or landing.assessment.obstacle)
+
+            edited = Edited(pull)
+            if pull.pushed_oid == pull.head_oid:
+                edited.change(pushed_oid=landing.commit)
+            edited.change(head_oid=landing.commit, updaters=joined(pull.updaters, [attempt.login]))
+            move = _Move(pull.head_ref, pull.head_oid, landing, pull.base_ref, is_merge=False)
+            return await self._push(caller, attempt, stored, edited, move)
+
+        return await self._writer.run(caller, Right.WRITE, "merges", once)
+
+    async def _push(
+        self, caller: Caller, attempt: Attempt, stored: Stored, edited: Edited, move: _Move
+    ) -> Written[Edited] | None:
+        register = attempt.register
+        prepared = await self._writer.prepare(attempt, stored, edited)
+        other = register.refs[move.other].oid
+        commands = [
+            Command(move.ref, move.old, Oid(move.landing.commit)),
+            Command(move.other, other, other),
+            *(Command(each.ref, each.old, each.new) for each in prepared.built.updates),
+        ]
+        pack = joined_packs(register.object_format, move.landing.pack, prepared.built.content.pack)
+        output = ""
+
+        def keep(text: str) -> None:
+            nonlocal output
+            output = (output + text)[:HOOK_OUTPUT_MAX]
+
+        # The pushes to both branches have checked their large files.
+        request = PushRequest(
+            caller.name,
+            commands,
+            as_stream(pack),
+            atomic=True,
+            options=(MISSING_FILES_OPTION,),
+            say=keep,
+            txn=caller.take_txn(),
+            source_bytes=len(pack),
+        )
+        merged = move.ref if move.is_merge else None
+        outcome = await self._pushes.push_pull(request, caller.by, merged, move.recheck)
+        if outcome.kind is OutcomeKind.COMMITTED:
+            prepared.remember()
+        if outcome.kind is not OutcomeKind.REJECTED:
+            return Written(edited, register, outcome)
+        if _has_lost_a_race(outcome):
+            return None
+        reason = dict(outcome.rejections).get(move.ref) or outcome.reason
+        said = f"The push to {move.ref} is refused: {reason}. {' '.join(output.split())}"
+        raise (NotMergeable if move.is_merge else EditRefused)(said.rstrip(". "))
+
+
+def _has_lost_a_race(outcome: Outcome) -> bool:
+    """The reason for a hidden ref has no code. Another ref's refusal would name only that ref."""
+    codes = {ref: outcome.code_of(ref) for ref, _ in outcome.rejections}
+    return any(code in _STALE or (code is None and is_metadata(ref)) for ref, code in codes.items())
+
+
+def _check_head(pull: Pull, expected: str | None) -> None:
+    if expected is not None and expected != pull.head_oid:
+        raise HeadMoved("Head branch was modified. Review and try the merge again")

@@ -1,0 +1,272 @@
+"""Reads pull requests as they are at one version, with everything that is derived."""
+
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from node.access.protect import RequiredStatus, Rule, covering, lists_client, required_by
+from node.access.rules import Who, right_of
+from node.ports.errors import EditRefused
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.register import Register
+from node.pulls import people
+from node.pulls.commits import Assessment, Commits
+from node.pulls.edits import joined, with_base
+from node.pulls.records import NUMBER_MAX, Pull, Size, Summary, branch_ref
+from node.pulls.requirements import Case, Judgment, approved_diffs, judge
+from node.service.access.authorizer import Access
+from node.service.metadata.required import RequiredStatuses
+from node.service.pulls.pushers import Pushers
+from node.service.pulls.store import (
+    BLOCK,
+    CLOSED_INDEXES,
+    CLOSED_REFS,
+    OPEN_REFS,
+    Entry,
+    PullStore,
+    Stored,
+    closed_ref,
+)
+
+STACK_DEPTH_MAX = 16
+"""Through how many merged requests a deleted base is followed."""
+REF_PREFIX = "refs/pull/"
+NUMBERS_LISTED_MAX = 100
+"""For how many requests one ``ls-refs`` may ask by number."""
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    state: Literal["open", "closed", "all"] = "open"
+    head: str = ""
+    base: str = ""
+    commit: str = ""
+    """Selects the requests that have this commit as their head, or have landed it."""
+    by_update: bool = False
+    ascending: bool = False
+
+
+class Page(NamedTuple):
+    pulls: list[Pull]
+    total: int
+
+
+class Judged(NamedTuple):
+    case: Case
+    judgment: Judgment
+
+
+def tip_of(register: Register, branch: str) -> Oid | None:
+    found = register.refs.get(branch_ref(branch))
+    return found.oid if found else None
+
+
+class PullReader:
+    """Methods raise ``NodeError``. The caller checks rights."""
+
+    def __init__(
+        self, store: PullStore, pushers: Pushers, statuses: RequiredStatuses, access: Access
+    ) -> None:
+        self.store = store
+        self._pushers = pushers
+        self._statuses = statuses
+        self._access = access
+
+    async def get(self, register: Register, number: int) -> Stored:
+        """Returns the record with its branches' present tips. Raises ``PullAbsent``."""
+        stored = await self.store.get(register, number)
+        return Stored(await self._current(register, stored.pull), stored.comment_oids)
+
+    async def _current(self, register: Register, pull: Pull) -> Pull:
+        if not pull.is_open:
+            return pull
+        pull = with_base(pull, await self._base_of(register, pull.base))
+        return replace(
+            pull,
+            head_oid=tip_of(register, pull.head) or pull.head_oid,
+            base_oid=tip_of(register, pull.base) or pull.base_oid,
+        )
+
+    async def _base_of(self, register: Register, base: str) -> str:
+        """If a base was merged and then deleted, the branch that it was merged into takes its
+        place. So a stacked request outlives the one below it."""
+        if tip_of(register, base):
+            return base
+        closed = await self.store.entries(register, CLOSED_REFS)
+        merged = [entry.summary for entry in closed if entry.summary.state == "merged"]
+        merged_into = {each.head: each.base for each in sorted(merged, key=_number)}
+        lower = base
+        for _ in range(STACK_DEPTH_MAX):
+            lower = merged_into.get(lower, "")
+            if not lower:
+                break
+            if tip_of(register, lower):
+                return lower
+        return base
+
+    async def open_summaries(self, register: Register) -> list[Summary]:
+        return [entry.summary for entry in await self._open(register)]
+
+    async def _open(self, register: Register) -> list[Entry]:
+        entries = await self.store.entries(register, OPEN_REFS)
+        stored_bases = {entry.summary.base for entry in entries}
+        bases = {base: await self._base_of(register, base) for base in stored_bases}
+        if all(base == present for base, present in bases.items()):
+            return entries
+        return [Entry(replace(summary, base=bases[summary.base]), oid) for summary, oid in entries]
+
+    async def select(self, register: Register, wanted: Selection, window: slice) -> Page:
+        opened = await self._open(register)
+        entries = [] if wanted.state == "closed" else opened
+        total = None
+        if wanted.state != "open":
+            is_newest_first = wanted == Selection(wanted.state)
+            if is_newest_first:
+                counter = await self.store.counter(register)
+                closed_count = counter.last - counter.skipped - len(opened)
+                total = len(entries) + closed_count
+                count = min(window.stop, closed_count)
+                closed = await self._newest_closed(register, counter.last, count)
+            else:
+                closed = await self.store.entries(register, CLOSED_REFS)
+            entries = [*entries, *closed]
+
+        matches = _matcher(register, wanted)
+        entries = [entry for entry in entries if matches(entry.summary)]
+        key = _updated if wanted.by_update else _number
+        entries.sort(key=lambda entry: key(entry.summary), reverse=not wanted.ascending)
+        stored = await self.store.load(register, entries[window])
+        pulls = [await self._current(register, each.pull) for each in stored]
+        return Page(pulls, len(entries) if total is None else total)
+
+    async def _newest_closed(self, register: Register, last: int, count: int) -> list[Entry]:
+        """Returns at least so many of the closed requests with the highest numbers."""
+        found: list[Entry] = []
+        blocks = range(last // BLOCK, -1, -1)
+        for block in blocks[:CLOSED_INDEXES]:
+            if len(found) >= count:
+                return found
+            entries = await self.store.entries(register, [closed_ref(block * BLOCK)])
+            found += [each for each in entries if each.summary.number // BLOCK == block]
+        return found if len(found) >= count else await self.store.entries(register, CLOSED_REFS)
+
+    async def head_refs(self, register: Register, prefixes: Iterable[str]) -> dict[RefName, Oid]:
+        """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed request
+        must be asked for by its number, because garbage collection may have removed its head, and
+        a fetch of all would then fail."""
+        prefixes = tuple(each for each in prefixes if each.startswith(REF_PREFIX))
+        heads = {
+            each.number: tip
+            for each in await self.open_summaries(register)
+            if (tip := tip_of(register, each.head))
+        }
+        numbers = filter(None, map(_number_in, prefixes))
+        for number in list(numbers)[:NUMBERS_LISTED_MAX]:
+            entry = None if number in heads else await self.store.entry(register, number)
+            if entry:
+                heads[number] = entry.summary.head_oid
+        refs = {RefName(f"{REF_PREFIX}{number}/head"): oid for number, oid in heads.items()}
+        return {ref: refs[ref] for ref in sorted(refs) if ref.startswith(prefixes)}
+
+    async def with_pushers(self, register: Register, pull: Pull) -> Pull:
+        """Adds who has pushed since the last write. If the history does not reach back so far, a
+        push by the author makes up for that: the author has then taken over what was there."""
+        if not pull.is_open or pull.pushed_oid in (None, pull.head_oid):
+            return pull
+        assert pull.pushed_oid is not None
+        found = await self._pushers.since(register, pull.head_ref, [pull.pushed_oid])
+        is_known = found.is_complete or people.is_among(
+            self._access.state, pull.author, found.pushers
+        )
+        return replace(
+            pull,
+            pushers=joined(pull.pushers, found.pushers),
+            pushed_oid=pull.head_oid if is_known else pull.pushed_oid,
+        )
+
+    async def size_of(self, register: Register, pull: Pull, commits: Commits) -> Size:
+        """Falls back on the last known size if the commits are gone, or too many to compare."""
+        if self.has_branches(register, pull):
+            with suppress(EditRefused):
+                return (await commits.compare(register, pull.base_oid, pull.head_oid)).size
+        return pull.size
+
+    async def judged(self, register: Register, pull: Pull, who: Who, commits: Commits) -> Judged:
+        """Judges a merge by this client. ``pull`` comes from ``get``."""
+        assessment = None
+        if self.has_branches(register, pull):
+            diffs = approved_diffs(self._access.state, pull)
+            try:
+                assessment = await commits.assess(register, pull.base_oid, pull.head_oid, diffs)
+            except EditRefused as refused:
+                assessment = Assessment((), obstacle=f"The merge cannot be computed: {refused}")
+        if pull.reviews:
+            pull = await self.with_pushers(register, pull)
+        case = await self.case(register, pull, who, assessment)
+        return Judged(case, judge(self._access.state, who, case))
+
+    def has_branches(self, register: Register, pull: Pull) -> bool:
+        return pull.is_open and all(tip_of(register, each) for each in (pull.head, pull.base))
+
+    async def case(
+        self, register: Register, pull: Pull, who: Who, assessment: Assessment | None
+    ) -> Case:
+        rules = self.rules(register, pull)
+        contexts = self.required_statuses(register, who, rules) if assessment else ()
+        lacking = await self._statuses.lacking(register, pull.head_oid, contexts)
+        return Case(
+            repository=register.repository,
+            pull=pull,
+            base=tip_of(register, pull.base),
+            head=tip_of(register, pull.head),
+            assessment=assessment,
+            rules=rules,
+            lacking_statuses=lacking and f"The head lacks required statuses: {lacking}",
+        )
+
+    def rules(self, register: Register, pull: Pull) -> Sequence[Rule]:
+        if self._access.open:
+            return []
+        state = self._access.state
+        return covering(state, register.repository, register.head, register.refs, pull.base_ref)
+
+    def required_statuses(
+        self, register: Register, who: Who, rules: Iterable[Rule]
+    ) -> list[RequiredStatus]:
+        state = self._access.state
+        has = right_of(state, who, register.repository)
+        binding = (
+            rule.protection
+            for rule in rules
+            if not lists_client(state, who, has, rule.protection.bypass)
+        )
+        return [context for rule in binding for context in required_by(rule)]
+
+
+def _matcher(register: Register, wanted: Selection) -> Callable[[Summary], bool]:
+    def matches(each: Summary) -> bool:
+        if wanted.head not in ("", each.head) or wanted.base not in ("", each.base):
+            return False
+        if not wanted.commit:
+            return True
+        head = tip_of(register, each.head) if each.state == "open" else each.head_oid
+        return wanted.commit in (head, each.commit)
+
+    return matches
+
+
+def _number(summary: Summary) -> tuple[int, ...]:
+    return (summary.number,)
+
+
+def _updated(summary: Summary) -> tuple[int, ...]:
+    return summary.updated_ms, summary.number
+
+
+def _number_in(prefix: str) -> int | None:
+    digits, slash, _ = prefix.removeprefix(REF_PREFIX).partition("/")
+    is_number = digits.isascii() and digits.isdigit() and len(digits) <= len(str(NUMBER_MAX))
+    return int(digits) if slash and is_number else None

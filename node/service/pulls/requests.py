@@ -1,0 +1,247 @@
+"""Opens, edits, closes and reopens pull requests, and asks for their reviews."""
+
+from collections.abc import Collection
+from dataclasses import dataclass
+from typing import Literal
+
+from msgspec import UNSET, UnsetType
+from msgspec.structs import replace
+
+from node.access.rules import Decision, Right, Ruling
+from node.ports.errors import AccessRefused, EditRefused
+from node.protocol.model.ids import ZERO_OID, Oid
+from node.protocol.model.register import Register
+from node.pulls import people
+from node.pulls.edits import (
+    Edited,
+    check_body,
+    check_open,
+    checked_title,
+    custom,
+    invalid,
+    joined,
+    with_base,
+)
+from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
+from node.service.access.authorizer import Access
+from node.service.pulls.pushers import Pushers
+from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.store import COUNTER_REF, Stored, open_ref
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+
+
+@dataclass(frozen=True, slots=True)
+class Proposal:
+    title: str
+    head: str
+    base: str
+    body: str | None = None
+    draft: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Changes:
+    """The fields to change. The others are ``None``, or ``UNSET`` for the body."""
+
+    title: str | None = None
+    body: str | UnsetType | None = UNSET
+    base: str | None = None
+    draft: bool | None = None
+    state: Literal["open", "closed"] | None = None
+
+
+class Requests:
+    """Methods raise ``NodeError``, and return the request as it is stored."""
+
+    def __init__(
+        self, reader: PullReader, writer: PullWriter, pushers: Pushers, access: Access
+    ) -> None:
+        self._reader = reader
+        self._writer = writer
+        self._pushers = pushers
+        self._access = access
+
+    async def open(self, caller: Caller, proposal: Proposal) -> Written[Edited]:
+        """The new record has its size, although that is kept current only once it is closed."""
+        title = checked_title(proposal.title)
+        check_body(proposal.body)
+
+        async def once(attempt: Attempt) -> Written[Edited] | None:
+            register = attempt.register
+            if not self._access.open and not people.is_account(self._access.state, attempt.who):
+                reason = "only an account can open a pull request: give the bot an account"
+                raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+            counter = await self._reader.store.counter(register)
+            if counter.last >= NUMBER_MAX:
+                raise EditRefused(f"a request's number can be at most {NUMBER_MAX:,}")
+            counter = replace(counter, last=counter.last + 1, revision=counter.revision + 1)
+            pull = Pull(
+                number=counter.last,
+                author=attempt.login,
+                title=title,
+                head=proposal.head,
+                base=proposal.base,
+                head_oid=ZERO_OID,
+                base_oid=ZERO_OID,
+                created_ms=attempt.now_ms,
+                updated_ms=0,
+                body=proposal.body or None,
+                draft=proposal.draft,
+            )
+            edited = Edited(pull)
+            forks = await self._take_branches(caller, register, edited)
+            await self._adopt(register, edited, forks)
+            return await self._writer.submit(
+                caller, Right.WRITE, attempt, edited, None, edited, counter
+            )
+
+        return await self._writer.run(caller, Right.WRITE, COUNTER_REF, once)
+
+    async def edit(self, caller: Caller, number: int, changes: Changes) -> Written[Edited]:
+        async def once(attempt: Attempt) -> Written[Edited] | None:
+            register = attempt.register
+            stored = await self._reader.get(register, number)
+            pull = await self._reader.with_pushers(register, stored.pull)
+            edited = Edited(_with_fields(pull, changes))
+            if edited.pull == pull:
+                return Written(edited, register, None)
+
+            counter = None
+            is_reopened = edited.pull.is_open and not pull.is_open
+            if is_reopened or (edited.pull.is_open and edited.pull.base != pull.base):
+                counter = await self._reader.store.counter(register)
+                counter = replace(counter, revision=counter.revision + 1)
+                forks = await self._take_branches(caller, register, edited)
+                edited.pull = await self._reader.with_pushers(register, edited.pull)
+                if is_reopened and people.is_among(
+                    self._access.state, attempt.login, [pull.author]
+                ):
+                    await self._adopt(register, edited, forks)
+            if pull.is_open and not edited.pull.is_open:
+                size = await self._reader.size_of(register, pull, caller.commits)
+                edited.change(closed_ms=attempt.now_ms, size=size)
+            return await self._writer.submit(
+                caller, Right.WRITE, attempt, edited, stored, edited, counter
+            )
+
+        return await self._writer.run(caller, Right.WRITE, open_ref(number), once)
+
+    async def _take_branches(
+        self, caller: Caller, register: Register, edited: Edited
+    ) -> tuple[Oid, ...]:
+        """Checks that the branches can have this request, and returns their merge bases."""
+        pull = edited.pull
+        head = _required_tip(register, pull.head, "head")
+        base = _required_tip(register, pull.base, "base")
+        others = [
+            each
+            for each in await self._reader.open_summaries(register)
+            if each.number != pull.number
+        ]
+        for other in others:
+            if (other.head, other.base) == (pull.head, pull.base):
+                raise custom(f"A pull request already exists for {pull.head}: #{other.number}")
+        if len(others) >= OPEN_MAX:
+            raise EditRefused(f"a repository can have {OPEN_MAX:,} open requests: close some")
+
+        comparison = await caller.commits.compare(register, base, head)
+        if not comparison.forks:
+            raise custom(f"The {pull.head} branch has no history in common with {pull.base}")
+        if head in comparison.forks:
+            raise custom(f"No commits between {pull.base} and {pull.head}")
+        edited.change(head_oid=head, base_oid=base, size=comparison.size)
+        return comparison.forks
+
+    async def _adopt(self, register: Register, edited: Edited, forks: Collection[Oid]) -> None:
+        """The author proposes the branch as it is, and so answers for pushes that the history no
+        longer shows. Those from before the branch left the base are not a part of the change."""
+        pull = edited.pull
+        if pull.pushed_oid != pull.head_oid:
+            found = await self._pushers.since(register, branch_ref(pull.head), [ZERO_OID, *forks])
+            edited.change(pushers=joined(pull.pushers, found.pushers), pushed_oid=pull.head_oid)
+
+    async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
+        """Requests reviews from these accounts."""
+
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Edited:
+            access = self._access.state
+            pull = edited.pull
+            check_open(pull, "it needs no review")
+            wanted = [people.present(access, login.lower()) for login in logins]
+            for login in wanted:
+                if people.is_among(access, login, [pull.author]):
+                    raise custom("Review cannot be requested from pull request author")
+                if people.right_now(access, login, attempt.register.repository) < Right.READ:
+                    raise custom(f"Reviews may only be requested from collaborators, not {login}")
+            reviewers = joined((people.present(access, each) for each in pull.reviewers), wanted)
+            if len(reviewers) > REVIEWERS_MAX:
+                raise EditRefused(f"a review can be requested from {REVIEWERS_MAX} accounts")
+            edited.change(reviewers=reviewers)
+            return edited
+
+        if len(logins) > REVIEWERS_MAX:
+            raise EditRefused(f"a review can be requested from {REVIEWERS_MAX} accounts")
+        return await self._writer.edit(caller, Right.WRITE, number, change)
+
+    async def stop_asking(
+        self, caller: Caller, number: int, logins: Collection[str]
+    ) -> Written[Edited]:
+        async def change(_attempt: Attempt, _stored: Stored, edited: Edited) -> Edited:
+            access = self._access.state
+            named = [login.lower() for login in logins][:REVIEWERS_MAX]
+            kept = (
+                each for each in edited.pull.reviewers if not people.is_among(access, each, named)
+            )
+            edited.change(reviewers=tuple(kept))
+            return edited
+
+        return await self._writer.edit(caller, Right.WRITE, number, change)
+
+    async def skip_to(self, caller: Caller, last: int) -> Written[int]:
+        """Lets the next number be above ``last``, so that an imported commit's "#12" never means a
+        later request. Returns the last number, which never falls."""
+        if not 0 <= last < NUMBER_MAX:
+            raise EditRefused(f"the last number must be from 0 to {NUMBER_MAX - 1:,}")
+
+        async def once(attempt: Attempt) -> Written[int] | None:
+            counter = await self._reader.store.counter(attempt.register)
+            if counter.last >= last:
+                return Written(counter.last, attempt.register, None)
+            counter = replace(counter, last=last, skipped=counter.skipped + last - counter.last)
+            return await self._writer.submit(
+                caller, Right.ADMIN, attempt, last, None, None, counter
+            )
+
+        return await self._writer.run(caller, Right.ADMIN, COUNTER_REF, once)
+
+
+def _with_fields(pull: Pull, changes: Changes) -> Pull:
+    if changes.title is not None:
+        pull = replace(pull, title=checked_title(changes.title))
+    if changes.body is not UNSET:
+        check_body(changes.body)
+        pull = replace(pull, body=changes.body or None)
+
+    if changes.state == "open" and pull.state == "merged":
+        raise EditRefused(f"#{pull.number} is merged, so it cannot be reopened", invalid("state"))
+    if changes.state == "open":
+        pull = replace(pull, state="open", closed_ms=0)
+    if changes.base not in (None, pull.base):
+        assert changes.base is not None
+        check_open(pull, "its base cannot be changed")
+        if changes.state == "closed":
+            raise EditRefused("change the base and close the request in two steps")
+        pull = with_base(pull, changes.base)
+    if changes.draft not in (None, pull.draft):
+        check_open(pull, "it cannot become a draft or ready")
+        pull = replace(pull, draft=changes.draft)
+    if changes.state == "closed" and pull.is_open:
+        pull = replace(pull, state="closed")
+    return pull
+
+
+def _required_tip(register: Register, branch: str, field: str) -> Oid:
+    tip = tip_of(register, branch)
+    if tip is None:
+        raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(field))
+    return tip

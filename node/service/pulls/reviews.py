@@ -1,0 +1,255 @@
+"""Writes reviews, their dismissals, and comments. A verdict is never edited or deleted."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
+
+from node.access.rules import Decision, Right, Ruling, right_of
+from node.ports.errors import AccessRefused, EditRefused
+from node.protocol.model.ids import Oid
+from node.pulls import people
+from node.pulls.commits import Diff, Place
+from node.pulls.edits import Edited, check_body, check_open, custom, invalid, review_of
+from node.pulls.errors import PullAbsent
+from node.pulls.records import Anchor, Comment, Dismissal, Pull, Review, Verdict, number_of_id
+from node.service.access.authorizer import Access
+from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+
+LINE_COMMENTS_MAX = 100
+"""How many comments on lines one review may bring."""
+REASON_LENGTH_MAX = 1000
+
+Kind = Literal["conversation", "line"]
+
+
+class LineComment(NamedTuple):
+    place: Place
+    body: str
+
+
+@dataclass(frozen=True, slots=True)
+class NewReview:
+    verdict: Verdict
+    body: str = ""
+    head: Oid | None = None
+    """The commit that was read. The default is the present head."""
+    comments: Sequence[LineComment] = ()
+
+
+class Reviewed(NamedTuple):
+    pull: Pull
+    review: Review
+    body: str
+
+
+class Commented(NamedTuple):
+    pull: Pull
+    comment: Comment
+
+
+class Reviews:
+    """Methods raise ``NodeError``."""
+
+    def __init__(self, store: PullStore, writer: PullWriter, access: Access) -> None:
+        self._store = store
+        self._writer = writer
+        self._access = access
+
+    async def review(self, caller: Caller, number: int, new: NewReview) -> Written[Reviewed]:
+        """Stores the verdict together with its comments. Somebody who has pushed to the branch may
+        approve, which ends their own veto, but does not count."""
+        is_verdict = new.verdict != "commented"
+        check_body(new.body)
+        if len(new.comments) > LINE_COMMENTS_MAX:
+            raise EditRefused(f"a review can have {LINE_COMMENTS_MAX} comments on lines")
+        if not (is_verdict or new.body.strip() or new.comments):
+            raise EditRefused("a review without a verdict needs a text", invalid("body"))
+
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Reviewed:
+            pull = edited.pull
+            access = self._access.state
+            if is_verdict:
+                self._check_verdict(attempt, pull)
+            diff = await self._diff(caller, attempt, pull, new.head)
+            review = Review(
+                id=edited.new_id(),
+                author=attempt.login,
+                verdict=new.verdict,
+                base=pull.base,
+                head=diff.head,
+                fork=diff.fork,
+                at_ms=attempt.now_ms,
+            )
+            edited.add_review(review)
+            if new.body.strip():
+                edited.put(_comment(attempt, review.id, new.body, kind="review"))
+            anchors = await _anchors(caller, attempt, diff, [each.place for each in new.comments])
+            for each, anchor in zip(new.comments, anchors, strict=True):
+                comment = _comment(attempt, edited.new_id(), each.body, "line", anchor)
+                edited.put(replace(comment, review=review.id))
+            waiting = (
+                each
+                for each in pull.reviewers
+                if not people.is_among(access, each, [review.author])
+            )
+            edited.change(reviewers=tuple(waiting))
+            return Reviewed(edited.pull, review, new.body)
+
+        right = Right.WRITE if is_verdict else Right.READ
+        return await self._writer.edit(caller, right, number, change)
+
+    def _check_verdict(self, attempt: Attempt, pull: Pull) -> None:
+        access = self._access.state
+        check_open(pull, "it takes no verdict")
+        if people.is_among(access, attempt.login, [pull.author]):
+            raise custom("Can not approve or request changes on your own pull request")
+        if not people.is_account(access, attempt.who):
+            reason = "only an account can approve or request changes; others may comment"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+
+    async def _diff(self, caller: Caller, attempt: Attempt, pull: Pull, head: Oid | None) -> Diff:
+        head = head or pull.head_oid
+        return Diff(await caller.commits.fork(attempt.register, pull.base_oid, head), head)
+
+    async def dismiss(
+        self, caller: Caller, number: int, identifier: int, reason: str
+    ) -> Written[Reviewed]:
+        """The reason becomes a comment in the conversation."""
+        if not reason.strip() or len(reason) > REASON_LENGTH_MAX:
+            raise EditRefused(
+                f"a dismissal needs a reason of at most {REASON_LENGTH_MAX:,} characters",
+                invalid("message"),
+            )
+
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
+            review = review_of(edited.pull.reviews, identifier)
+            check_open(edited.pull, "its reviews cannot be dismissed")
+            if review.verdict == "commented":
+                raise custom("Can not dismiss a commented pull request review")
+            if review.dismissal is None:
+                comment = _comment(attempt, edited.new_id(), reason)
+                edited.put(comment, is_exempt=True)
+                dismissal = Dismissal(attempt.login, attempt.now_ms, comment.id)
+                review = replace(review, dismissal=dismissal)
+                edited.replace_review(review)
+            texts = await self._store.comments(attempt.register, stored, [identifier])
+            return Reviewed(edited.pull, review, texts[0].body if texts else "")
+
+        return await self._writer.edit(caller, Right.ADMIN, number, change)
+
+    async def set_text(
+        self, caller: Caller, number: int, identifier: int, body: str
+    ) -> Written[Reviewed]:
+        """Replaces a review's text. An admin may remove the text of anybody's review."""
+
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Reviewed:
+            review = review_of(edited.pull.reviews, identifier)
+            self._require_author(attempt, review.author, or_admin=not body.strip())
+            if body.strip():
+                comment = _comment(attempt, identifier, body, kind="review")
+                edited.put(replace(comment, created_ms=review.at_ms))
+            else:
+                edited.remove(identifier)
+            return Reviewed(edited.pull, review, body)
+
+        return await self._writer.edit(caller, Right.READ, number, change)
+
+    async def comment(self, caller: Caller, number: int, body: str) -> Written[Commented]:
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
+            comment = _comment(attempt, edited.new_id(), body)
+            edited.put(comment)
+            return Commented(edited.pull, comment)
+
+        return await self._writer.edit(caller, Right.READ, number, change)
+
+    async def comment_on_line(
+        self, caller: Caller, number: int, head: Oid | None, new: LineComment
+    ) -> Written[Commented]:
+        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
+            diff = await self._diff(caller, attempt, edited.pull, head)
+            (anchor,) = await _anchors(caller, attempt, diff, [new.place])
+            comment = _comment(attempt, edited.new_id(), new.body, "line", anchor)
+            edited.put(comment)
+            return Commented(edited.pull, comment)
+
+        return await self._writer.edit(caller, Right.READ, number, change)
+
+    async def reply(self, caller: Caller, number: int, to: int, body: str) -> Written[Commented]:
+        """A reply to a reply joins the same thread."""
+
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
+            earlier = await self._find(attempt, stored, to, "line")
+            comment = _comment(attempt, edited.new_id(), body, "line", earlier.anchor)
+            comment = replace(comment, reply_to=earlier.reply_to or earlier.id)
+            edited.put(comment)
+            return Commented(edited.pull, comment)
+
+        return await self._writer.edit(caller, Right.READ, number, change)
+
+    async def edit_comment(
+        self, caller: Caller, identifier: int, kind: Kind, body: str
+    ) -> Written[Commented]:
+        _check_text(body)
+
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
+            comment = await self._find(attempt, stored, identifier, kind)
+            self._require_author(attempt, comment.author, or_admin=False)
+            if body != comment.body:
+                comment = replace(comment, body=body, updated_ms=attempt.now_ms)
+                edited.put(comment)
+            return Commented(edited.pull, comment)
+
+        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+
+    async def delete_comment(self, caller: Caller, identifier: int, kind: Kind) -> Written[None]:
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> None:
+            comment = await self._find(attempt, stored, identifier, kind)
+            self._require_author(attempt, comment.author, or_admin=True)
+            edited.remove(identifier)
+
+        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+
+    async def _find(self, attempt: Attempt, stored: Stored, identifier: int, kind: Kind) -> Comment:
+        for comment in await self._store.comments(attempt.register, stored, [identifier]):
+            if comment.kind == kind:
+                return comment
+        raise PullAbsent(f"there is no comment {identifier}")
+
+    def _require_author(self, attempt: Attempt, author: str, *, or_admin: bool) -> None:
+        access = self._access.state
+        if people.is_among(access, attempt.login, [author]):
+            return
+        if or_admin and right_of(access, attempt.who, attempt.register.repository) >= Right.ADMIN:
+            return
+        reason = "only its author can change a text, and only its author or an admin can remove it"
+        raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+
+
+async def _anchors(
+    caller: Caller, attempt: Attempt, diff: Diff, places: Sequence[Place]
+) -> Sequence[Anchor]:
+    if not places:
+        return ()
+    if not diff.fork:
+        raise EditRefused("the commit has no history in common with the base", invalid("commit_id"))
+    return await caller.commits.anchor(attempt.register, diff, places)
+
+
+def _comment(
+    attempt: Attempt,
+    identifier: int,
+    body: str,
+    kind: Literal["conversation", "line", "review"] = "conversation",
+    anchor: Anchor | None = None,
+) -> Comment:
+    _check_text(body)
+    now_ms = attempt.now_ms
+    return Comment(identifier, attempt.login, body, now_ms, now_ms, kind, anchor=anchor)
+
+
+def _check_text(body: str) -> None:
+    if not body.strip():
+        raise EditRefused("a comment needs a text", invalid("body"))

@@ -1,0 +1,50 @@
+"""The parts of the service of pull requests, and how they are connected."""
+
+from dataclasses import dataclass
+
+from node.replica.history import HistoryReader
+from node.replica.parts import Environment, Storage
+from node.service.access.authorizer import Access
+from node.service.metadata.required import RequiredStatuses
+from node.service.metadata.store import MetadataStore
+from node.service.pulls.merging import Merges
+from node.service.pulls.pushers import Pushers
+from node.service.pulls.reads import PullReader
+from node.service.pulls.requests import Requests
+from node.service.pulls.reviews import Reviews
+from node.service.pulls.store import PullStore
+from node.service.pulls.writes import PullWriter
+from node.service.read.reads import Reads
+from node.service.write.client_pushes import ClientPushes
+from node.service.write.quotas import QuotaService
+
+
+@dataclass(frozen=True, slots=True)
+class PullService:
+    reader: PullReader
+    requests: Requests
+    reviews: Reviews
+    merges: Merges
+
+
+def pull_service(
+    env: Environment,
+    storage: Storage,
+    history: HistoryReader,
+    reads: Reads,
+    metadata: MetadataStore,
+    pushes: ClientPushes,
+    access: Access,
+    quotas: QuotaService,
+) -> PullService:
+    store = PullStore(metadata.loader)
+    pushers = Pushers(history)
+    statuses = RequiredStatuses(reads, metadata, access)
+    reader = PullReader(store, pushers, statuses, access)
+    writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
+    return PullService(
+        reader=reader,
+        requests=Requests(reader, writer, pushers, access),
+        reviews=Reviews(store, writer, access),
+        merges=Merges(reader, writer, pushes, statuses, access),
+    )

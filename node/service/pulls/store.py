@@ -1,0 +1,226 @@
+"""Keeps a repository's pull requests in a fixed number of hidden refs.
+
+    pulls/counter       the last number
+    pulls/open/7        an index of the open requests whose numbers end in this hexadecimal digit
+    pulls/closed/3f     an index of the others, which takes them in blocks of consecutive numbers
+
+Everything is a commit whose message holds JSON. An index has its requests as parents, and a request
+its comments. No commit has its predecessor as a parent, so a replaced text is unreachable at once.
+Commits are read one by one and on demand, so an operation never reads requests that it does not
+concern, and the open ones are found without the closed ones.
+"""
+
+import asyncio
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple, TypeVar
+
+import msgspec
+
+from node.common.bounded_dict import LruCache
+from node.ports.errors import EditRefused
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.register import Register
+from node.pulls.edits import Edited
+from node.pulls.errors import PullAbsent
+from node.pulls.records import Comment, Counter, Pull, Summary
+from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
+from node.service.metadata.loader import Loader
+from node.service.metadata.store import Built
+
+OPEN_INDEXES = 16
+CLOSED_INDEXES = 256
+BLOCK = 32
+"""How many consecutive numbers share an index, so that recent requests need few of them."""
+INDEXED_MAX = 1024
+"""The limit on one index. A repository can thus keep about 260,000 closed requests."""
+READ_AT_ONCE = 256
+CACHE_BYTES_MAX = 12 * 1024**2
+_BYTES_PER_BYTE = 3
+_BYTES_PER_PARENT = 130
+"""With these, the cache estimates the memory of a decoded commit."""
+
+COUNTER_REF = RefName(f"{PULLS_PREFIX}counter")
+OPEN_REFS = tuple(RefName(f"{PULLS_PREFIX}open/{each:x}") for each in range(OPEN_INDEXES))
+CLOSED_REFS = tuple(RefName(f"{PULLS_PREFIX}closed/{each:02x}") for each in range(CLOSED_INDEXES))
+
+Value = TypeVar("Value")
+
+
+class Entry(NamedTuple):
+    summary: Summary
+    oid: Oid
+    """The commit with the request's record."""
+
+
+@dataclass(frozen=True, slots=True)
+class Stored:
+    pull: Pull
+    comment_oids: Sequence[Oid]
+    """The commit of each of ``pull.comments``."""
+
+
+class Prepared(NamedTuple):
+    """A write that is ready to be submitted."""
+
+    built: Built
+    remember: Callable[[], None]
+    """Caches the new commits. Call it once they are committed."""
+
+
+def open_ref(number: int) -> RefName:
+    return OPEN_REFS[number % OPEN_INDEXES]
+
+
+def closed_ref(number: int) -> RefName:
+    return CLOSED_REFS[number // BLOCK % CLOSED_INDEXES]
+
+
+def _ref_of(pull: Pull) -> RefName:
+    return open_ref(pull.number) if pull.is_open else closed_ref(pull.number)
+
+
+class PullStore:
+    """Methods raise ``NodeError``. The caller checks rights."""
+
+    def __init__(self, loader: Loader) -> None:
+        self._loader = loader
+        self._cache = LruCache[Oid, tuple[Any, Sequence[Oid]]](CACHE_BYTES_MAX)
+
+    async def counter(self, register: Register) -> Counter:
+        tips = _tips(register, [COUNTER_REF])
+        return (await self._read(register, tips, Counter))[0][0] if tips else Counter()
+
+    async def entries(self, register: Register, refs: Iterable[RefName]) -> list[Entry]:
+        indexes = await self._read(register, _tips(register, refs), tuple[Summary, ...])
+        return [entry for summaries, oids in indexes for entry in map(Entry, summaries, oids)]
+
+    async def entry(self, register: Register, number: int) -> Entry | None:
+        for ref in (open_ref(number), closed_ref(number)):
+            for entry in await self.entries(register, [ref]):
+                if entry.summary.number == number:
+                    return entry
+        return None
+
+    async def get(self, register: Register, number: int) -> Stored:
+        """Raises ``PullAbsent``."""
+        entry = await self.entry(register, number)
+        if entry is None:
+            raise PullAbsent(f"there is no pull request #{number}")
+        (stored,) = await self.load(register, [entry])
+        return stored
+
+    async def load(self, register: Register, entries: Sequence[Entry]) -> list[Stored]:
+        records = await self._read(register, [entry.oid for entry in entries], Pull)
+        return [Stored(*record) for record in records]
+
+    async def comments(
+        self, register: Register, stored: Stored, ids: Collection[int]
+    ) -> list[Comment]:
+        """Returns those of the comments that exist, oldest first."""
+        pairs = zip(stored.pull.comments, stored.comment_oids, strict=True)
+        oids = [oid for entry, oid in pairs if entry.id in ids]
+        return [comment for comment, _ in await self._read(register, oids, Comment)]
+
+    async def prepare(
+        self,
+        register: Register,
+        now_ms: int,
+        before: Stored | None,
+        edited: Edited | None,
+        counter: Counter | None = None,
+    ) -> Prepared:
+        """Builds the updates that replace a record, a counter or both. Raises ``EditRefused``."""
+        writer = _Writer(PackBuilder(register.object_format, now_ms))
+        tips = {}
+        if counter:
+            tips[COUNTER_REF] = writer.commit(counter, ())
+        if edited:
+            pull = edited.pull
+            new = Entry(Summary.of(pull), writer.record(before, edited).oid)
+            for ref in {_ref_of(pull), _ref_of(before.pull if before else pull)}:
+                entries = await self.entries(register, [ref])
+                kept = [each for each in entries if each.summary.number != pull.number]
+                tips[ref] = writer.index([*kept, new] if ref == _ref_of(pull) else kept)
+
+        refs = register.refs
+        updates = tuple(
+            RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
+            for ref, tip in tips.items()
+        )
+        if writer.size_bytes <= LOOP_BYTES_MAX:
+            packed = writer.builder.finish(tips.values())
+        else:
+            packed = await asyncio.to_thread(writer.builder.finish, tips.values())
+
+        def remember() -> None:
+            for commit, value in writer.made.values():
+                parents = tuple(parent.oid for parent in commit.parents)
+                self._remember(commit.oid, commit.message, value, parents)
+
+        return Prepared(Built(tips, updates, *packed), remember)
+
+    async def _read(
+        self, register: Register, oids: Sequence[Oid], shape: type[Value]
+    ) -> list[tuple[Value, Sequence[Oid]]]:
+        """Returns the decoded message and the parents of each commit."""
+        found = {oid: cached for oid in oids if (cached := self._cache.get(oid))}
+        missing = sorted(set(oids) - found.keys())
+        for at in range(0, len(missing), READ_AT_ONCE):
+            commits = await self._loader.commits(register, missing[at : at + READ_AT_ONCE])
+
+            def decode(commits: Mapping[Oid, tuple[bytes, Sequence[Oid]]] = commits) -> None:
+                for oid, (message, parents) in commits.items():
+                    found[oid] = msgspec.json.decode(message, type=shape), parents
+                    self._remember(oid, message, *found[oid])
+
+            if sum(len(message) for message, _ in commits.values()) <= LOOP_BYTES_MAX:
+                decode()
+            else:
+                await asyncio.to_thread(decode)
+        return [found[oid] for oid in oids]
+
+    def _remember(self, oid: Oid, message: bytes, value: object, parents: Sequence[Oid]) -> None:
+        size_bytes = _BYTES_PER_BYTE * len(message) + _BYTES_PER_PARENT * (len(parents) + 2)
+        self._cache.put(oid, (value, parents), size_bytes)
+
+
+def _tips(register: Register, refs: Iterable[RefName]) -> list[Oid]:
+    return [found.oid for ref in refs if (found := register.refs.get(ref))]
+
+
+class _Writer:
+    """Makes the commits of one write."""
+
+    def __init__(self, builder: PackBuilder) -> None:
+        self.builder = builder
+        self.made: dict[Oid, tuple[MetadataCommit, object]] = {}
+        self.size_bytes = 0
+
+    def commit(self, value: object, parents: Iterable[Oid]) -> MetadataCommit:
+        linked = [
+            self.made[oid][0] if oid in self.made else MetadataCommit(oid, b"", ())
+            for oid in parents
+        ]
+        commit = self.builder.commit(msgspec.json.encode(value) + b"\n", linked)
+        self.made[commit.oid] = commit, value
+        self.size_bytes += len(commit.message)
+        return commit
+
+    def record(self, before: Stored | None, edited: Edited) -> MetadataCommit:
+        oids = {}
+        if before:
+            ids = (entry.id for entry in before.pull.comments)
+            oids = dict(zip(ids, before.comment_oids, strict=True))
+        oids |= {comment.id: self.commit(comment, ()).oid for comment in edited.comments}
+        return self.commit(edited.pull, (oids[entry.id] for entry in edited.pull.comments))
+
+    def index(self, entries: Sequence[Entry]) -> MetadataCommit:
+        if len(entries) > INDEXED_MAX:
+            raise EditRefused(
+                f"a repository can keep about {INDEXED_MAX * CLOSED_INDEXES:,} closed requests"
+            )
+        summaries = tuple(entry.summary for entry in entries)
+        return self.commit(summaries, (entry.oid for entry in entries))

@@ -1,0 +1,209 @@
+"""Writes the records of pull requests.
+
+Each attempt reads the repository with a majority, decides, and moves the hidden refs by
+compare-and-set. If another node has moved one of them first, the write is decided again.
+"""
+
+import asyncio
+import random
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Generic, NamedTuple, TypeVar
+
+from node.access.rules import Credential, Decision, Right, Ruling, Who
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.membership.upgrade import UpgradeRefused
+from node.ports.errors import AccessRefused, Busy, RepositoryIncomplete
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.ids import RepoId, TxnId
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.register import Register
+from node.protocol.repack import size_of
+from node.pulls.commits import Commits
+from node.pulls.edits import Edited
+from node.pulls.people import login_of
+from node.pulls.records import Counter
+from node.replica.parts import Environment, Storage
+from node.service.access.authorizer import Access
+from node.service.metadata.store import MetadataStore
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import Prepared, Stored, open_ref
+from node.service.read.incomplete import why_incomplete
+from node.service.read.reads import Consistency, Reads
+from node.service.write.quotas import QuotaService
+
+WAITING_MAX = 512
+PAUSE_S = 0.02
+"""The longest pause before the second attempt. It doubles up to ``PAUSE_S_MAX``."""
+PAUSE_S_MAX = 0.3
+
+Value = TypeVar("Value")
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """A client's request about one repository."""
+
+    name: RepositoryName
+    by: Credential
+    commits: Commits
+    take_txn: Callable[[], TxnId | None] = lambda: None
+    """Returns ``PushRequest.txn``, which only the first push may use."""
+
+
+@dataclass(slots=True)
+class Attempt:
+    """What one attempt to write has read."""
+
+    register: Register
+    who: Who
+    now_ms: int
+
+    @property
+    def login(self) -> str:
+        return login_of(self.who)
+
+
+class Written(NamedTuple, Generic[Value]):
+    value: Value
+    register: Register
+    """The repository just before the write."""
+    outcome: Outcome | None
+    """It is ``None`` if there was nothing to write, and is never REJECTED."""
+
+
+Try = Callable[[Attempt], Awaitable[Written[Value] | None]]
+"""Makes one attempt, and returns ``None`` if it has lost a race."""
+
+
+class PullWriter:
+    """Methods raise ``NodeError``."""
+
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        reads: Reads,
+        metadata: MetadataStore,
+        reader: PullReader,
+        access: Access,
+        quotas: QuotaService,
+    ) -> None:
+        self._env = env
+        self._storage = storage
+        self._reads = reads
+        self._metadata = metadata
+        self._reader = reader
+        self._access = access
+        self._quotas = quotas
+        self._turns = ConcurrencyLimiter(
+            "writes of pull requests",
+            at_once=64,
+            at_once_each=1,
+            waiting=WAITING_MAX,
+            wait_s=env.config.timing.limit_s,
+            each="group of requests",
+        )
+
+    async def run(
+        self, caller: Caller, right: Right, turn: str, once: Try[Value]
+    ) -> Written[Value]:
+        """Makes attempts until one decides. This node's writes with the same ``turn`` would only
+        compete for a ref, so they wait for each other."""
+        who = await self.admit(caller, right)
+        level = self._storage.journal.levels.current.active
+        if refusal := Feature.PULL_REQUESTS.refusal("a pull request", level):
+            raise UpgradeRefused(refusal)
+
+        clock = self._env.clock
+        limit_s = self._env.config.timing.limit_s
+        pause_s = PAUSE_S
+        async with self._turns.turn(RepoId(f"{caller.name.key} {turn}"), login_of(who)):
+            gives_up_at = clock.now() + limit_s
+            while clock.now() < gives_up_at:
+                register = await self._reads.read(caller.name, Consistency.LINEARIZABLE)
+                if reason := why_incomplete(register):
+                    raise RepositoryIncomplete(reason)
+                who = await self.admit(caller, right)
+                written = await once(Attempt(register, who, clock.bounds().best_ms))
+                if written:
+                    return written
+                await asyncio.sleep(random.uniform(0, pause_s))
+                pause_s = min(2 * pause_s, PAUSE_S_MAX)
+        raise Busy(
+            f"other writes have come first for {limit_s:g} s; nothing was written, try again"
+        )
+
+    async def admit(self, caller: Caller, right: Right) -> Who:
+        """Readers may comment, but not with a credential that is only for reading."""
+        repository = caller.name.key
+        who = await self._access.require(caller.by, right, repository)
+        if self._access.open:
+            return who
+        if who.may < Right.WRITE:
+            reason = f"the {who.noun} {who.name} allows only read: use another one"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+        if self._access.state.repository(repository).archived:
+            reason = "the repository is archived, so its pull requests cannot change"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+        return who
+
+    async def edit(
+        self,
+        caller: Caller,
+        right: Right,
+        number: int,
+        change: Callable[[Attempt, Stored, Edited], Awaitable[Value]],
+    ) -> Written[Value]:
+        """Changes one record. ``change`` gets it with its present tips and pushers."""
+
+        async def once(attempt: Attempt) -> Written[Value] | None:
+            stored = await self._reader.get(attempt.register, number)
+            pull = await self._reader.with_pushers(attempt.register, stored.pull)
+            edited = Edited(pull)
+            value = await change(attempt, stored, edited)
+            if edited.pull == pull and not edited.comments:
+                return Written(value, attempt.register, None)
+            return await self.submit(caller, right, attempt, value, stored, edited)
+
+        return await self.run(caller, right, open_ref(number), once)
+
+    async def submit(
+        self,
+        caller: Caller,
+        right: Right,
+        attempt: Attempt,
+        value: Value,
+        before: Stored | None,
+        edited: Edited | None,
+        counter: Counter | None = None,
+    ) -> Written[Value] | None:
+        register = attempt.register
+        prepared = await self.prepare(attempt, before, edited, counter)
+        # A quota must not keep anybody from deleting a comment, or from stopping a merge.
+        adds_text = before is None or bool(edited and edited.comments)
+        size_bytes = size_of(prepared.built.pack) if adds_text else 0
+        with await self._quotas.reserve(caller.name.key, size_bytes):
+            admit = partial(self.admit, caller, right)
+            outcome = await self._metadata.submit(
+                caller.name, admit, register, prepared.built, atomic=True
+            )
+        if outcome.kind is OutcomeKind.REJECTED:
+            return None
+        if outcome.kind is OutcomeKind.COMMITTED:
+            prepared.remember()
+        return Written(value, register, outcome)
+
+    async def prepare(
+        self,
+        attempt: Attempt,
+        before: Stored | None,
+        edited: Edited | None,
+        counter: Counter | None = None,
+    ) -> Prepared:
+        if edited:
+            edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
+        store = self._reader.store
+        return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)

@@ -1,0 +1,211 @@
+"""Finds the result of a merge, the approved diffs that give it, and the commits that land it."""
+
+import re
+from collections.abc import Sequence
+
+from node.protocol.model.ids import Oid
+from node.pulls.commits import REBASED_MAX, Assessment, Diff, Landing, Order
+from node.pulls.records import Size
+from node.workers.git import Git, ObjectReader, Unreadable
+from node.workers.objects.builder import Builder
+from node.workers.objects.calls import Refused
+from node.workers.objects.checkout import check_changes
+from node.workers.objects.lookup import content_of, valid
+from node.workers.objects.scratch import Merged, Scratch, scratch
+from node.workers.pulls.jobs import PullJob
+
+SQUASHED_SHOWN = 100
+"""How many commits give their messages to that of a squashed commit."""
+
+_HEADER = re.compile(rb"^(\w+) (.*(?:\n .*)*)", re.MULTILINE)
+_OTHER_METHOD = "merge or squash the request, or rebase the branch yourself"
+
+
+class _Commit:
+    """A commit's bytes. A copy keeps its author and message exactly, in whatever encoding."""
+
+    def __init__(self, content: bytes) -> None:
+        head, _, self.message = content.partition(b"\n\n")
+        headers = _HEADER.findall(head)
+        first = dict(reversed(headers))
+        self.tree: str = first[b"tree"].decode()
+        self.parents = [value.decode() for name, value in headers if name == b"parent"]
+        self.author: bytes = first.get(b"author", b"")
+        self.encoding: bytes = first.get(b"encoding", b"")
+
+
+def size_of(git: Git, head: str, forks: Sequence[str]) -> Size:
+    if not forks or head in forks:
+        return Size()
+    commits = int(git.output("rev-list", "--count", head, "--not", *forks))
+    words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", "--shortstat")
+    summary = git.output(*words, forks[0], head)
+
+    def count(noun: bytes) -> int:
+        found = re.search(rb"(\d+) " + noun, summary)
+        return int(found[1]) if found else 0
+
+    return Size(commits, count(b"insertion"), count(b"deletion"), count(b"file"))
+
+
+def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
+    if not forks:
+        obstacle = "The branches have no history in common: close the request"
+        return Landing(Assessment(forks, obstacle=obstacle))
+    with scratch(git, job.folder) as objects, git.reader() as reader:
+        work = _Merge(objects, reader, job.base, job.oid, forks)
+        assessment = work.assess(job.diffs)
+        if job.order is None or not assessment.tree or job.oid in forks:
+            return Landing(assessment)
+
+        builder = Builder(git, job.order.committer)
+        try:
+            commit = work.land(assessment.tree, job.order, builder)
+        except Refused as refused:
+            return Landing(assessment, obstacle=valid(str(refused)).removesuffix("."))
+        objects.collect(builder, commit)
+    return Landing(assessment, size_of(git, job.oid, forks), commit, builder.pack())
+
+
+class _Merge:
+    def __init__(
+        self, objects: Scratch, reader: ObjectReader, base: str, head: str, forks: tuple[Oid, ...]
+    ) -> None:
+        self._objects = objects
+        self._reader = reader
+        self._base = base
+        self._head = head
+        self._forks = forks
+        self._base_tree = self._read(base).tree
+
+    def assess(self, diffs: Sequence[Diff]) -> Assessment:
+        try:
+            merged = self._merged()
+        except Refused as refused:
+            obstacle = f"{refused} Until then, update the branch with git"
+            return Assessment(self._forks, obstacle=obstacle)
+        if merged.conflict:
+            advice = "merge the base into the branch, resolve that, and push"
+            return Assessment(self._forks, obstacle=f"{valid(merged.conflict)}; {advice}")
+
+        results = {diff: self._applied(diff, merged.tree) for diff in diffs}
+        equal = tuple(diff for diff, tree in results.items() if tree == merged.tree)
+        gone = tuple(diff for diff, tree in results.items() if tree is None)
+        return Assessment(self._forks, merged.tree, equal=equal, gone=gone)
+
+    def _merged(self) -> Merged:
+        if self._base in self._forks:
+            return Merged(self._read(self._head).tree)
+        if self._head in self._forks:
+            return Merged(self._base_tree)
+        return self._objects.merge(self._base, self._head)
+
+    def _applied(self, diff: Diff, merged: str) -> str | None:
+        """Returns the tree that the diff makes of the base, or ``None`` if its commits are gone."""
+        if diff.head == self._head and (diff.fork,) == self._forks:
+            return merged
+        old, new = self._reader.contents(diff.fork, diff.head)
+        if old is None or new is None:
+            return None
+        try:
+            return self._objects.apply(self._base_tree, _Commit(old).tree, _Commit(new).tree).tree
+        except Refused:
+            return ""
+        except Unreadable:  # a collection can remove a commit's files before the commit
+            return None
+
+    def land(self, tree: str, order: Order, builder: Builder) -> str:
+        """Returns the base's new tip, whose tree is ``tree``. Raises ``Refused``."""
+        check_changes(self._objects.git, self._base, tree)
+        committer = _signature(builder)
+        if order.method == "rebase":
+            return self._rebased(tree, committer)
+        if order.method == "merge":
+            message = _message(order.title, (order.message or "").encode())
+            return self._write(tree, [self._base, self._head], committer, committer, message)
+
+        commits = [each for each in self._own(SQUASHED_SHOWN) if len(each.parents) == 1]
+        people = {each.author.rpartition(b">")[0] + b">" for each in commits if not each.encoding}
+        if len(people) == 1 and not any(each.encoding for each in commits):
+            author = people.pop() + committer.rpartition(b">")[2]
+        else:
+            author = _signature(Builder(self._objects.git, order.author))
+        if order.message is None:
+            body = b"\n\n".join(b"* " + _in_utf8(each).strip() for each in commits)
+        else:
+            body = order.message.encode()
+        return self._write(tree, [self._base], author, committer, _message(order.title, body))
+
+    def _rebased(self, tree: str, committer: bytes) -> str:
+        """Fast-forwards if it can, which keeps signatures and statuses. Like ``git rebase``, it
+        otherwise drops merge commits, and commits whose changes the base already has."""
+        if self._base in self._forks and not self._range("--merges", "-n1"):
+            return self._head
+        commits = self._own(REBASED_MAX + 1)
+        if len(commits) > REBASED_MAX:
+            raise Refused(f"The server rebases at most {REBASED_MAX} commits: {_OTHER_METHOD}")
+
+        tip = self._base
+        tip_tree = self._base_tree
+        for commit in commits:
+            if len(commit.parents) > 1:
+                continue
+            empty = self._objects.git.object_format.empty_tree
+            before = self._read(commit.parents[0]).tree if commit.parents else empty
+            merged = self._objects.apply(tip_tree, before, commit.tree)
+            if merged.conflict:
+                raise Refused(f"{merged.conflict}, in one of the rebased commits: {_OTHER_METHOD}")
+            if merged.tree != tip_tree or before == commit.tree:
+                tip_tree = merged.tree
+                tip = self._write(
+                    tip_tree, [tip], commit.author, committer, commit.message, commit.encoding
+                )
+        if tip_tree != tree:
+            raise Refused(f"A rebase would give other files than a merge: {_OTHER_METHOD}")
+        if tip == self._base:
+            raise Refused("The base already has all of these changes: close the request")
+        return tip
+
+    def _own(self, count: int) -> list[_Commit]:
+        """Returns the newest commits that the base lacks, oldest first."""
+        oids = self._range("--reverse", "--topo-order", f"-n{count}")
+        return [self._read(oid) for oid in oids]
+
+    def _range(self, *options: str) -> list[str]:
+        words = ("rev-list", *options, self._head, "--not", *self._forks)
+        return self._objects.git.output(*words).decode().split()
+
+    def _read(self, oid: str) -> _Commit:
+        return _Commit(content_of(self._reader, oid))
+
+    def _write(
+        self,
+        tree: str,
+        parents: Sequence[str],
+        author: bytes,
+        committer: bytes,
+        message: bytes,
+        encoding: bytes = b"",
+    ) -> str:
+        lines = [f"tree {tree}".encode(), *(f"parent {each}".encode() for each in parents)]
+        lines += [b"author " + author, b"committer " + committer]
+        if encoding:
+            lines.append(b"encoding " + encoding)
+        return self._objects.write(b"\n".join([*lines, b"", message]))
+
+
+def _signature(builder: Builder) -> bytes:
+    person, seconds, _ = builder.identity(None)
+    return b"%b %d +0000" % (person, seconds)
+
+
+def _message(title: str, body: bytes) -> bytes:
+    paragraphs = filter(None, (title.encode(), body.strip()))
+    return b"\n\n".join(paragraphs).replace(b"\0", b"") + b"\n"
+
+
+def _in_utf8(commit: _Commit) -> bytes:
+    try:
+        return commit.message.decode(commit.encoding.decode() or "utf-8", "replace").encode()
+    except (LookupError, ValueError):
+        return commit.message.decode(errors="replace").encode()

@@ -1,0 +1,50 @@
+"""Runs one ``PullJob`` in a worker."""
+
+from node.protocol.model.ids import Oid
+from node.pulls.commits import Comparison
+from node.workers.comparison import merge_bases
+from node.workers.git import Git, TooMuch, Unreadable
+from node.workers.objects.calls import Refused
+from node.workers.objects.lookup import types_of, valid
+from node.workers.objects.operations import MESSAGE_LENGTH_MAX, PACK_BYTES_MAX
+from node.workers.pulls import lines, merges
+from node.workers.pulls.jobs import PullJob, PullResult
+
+
+def run(git: Git, job: PullJob) -> PullResult:
+    try:
+        return _answer(git, job)
+    except Refused as refused:
+        reason = valid(str(refused)[:MESSAGE_LENGTH_MAX]).removesuffix(".")
+        return PullResult(refusal=reason, cache_s=0)
+    except Unreadable:
+        # A request keeps no commit alive, so a missing one is no sign of damage.
+        types = types_of(git, [job.base, job.oid])
+        for oid in (job.oid, job.base):
+            if oid and types.get(oid) != "commit":
+                return PullResult(refusal=f"there is no commit {oid} here", cache_s=0)
+        raise
+
+
+def _answer(git: Git, job: PullJob) -> PullResult:
+    if job.operation == "anchor":
+        return PullResult(anchors=lines.anchors(git, job.base, job.oid, job.places))
+
+    forks = tuple(map(Oid, merge_bases(git, job.base, job.oid)))
+    fork = forks[0] if forks else ""
+    match job.operation:
+        case "fork":
+            return PullResult(fork=fork)
+        case "compare":
+            return PullResult(comparison=Comparison(forks, merges.size_of(git, job.oid, forks)))
+        case "follow":
+            return PullResult(moved=lines.followed(git, fork, job.oid, job.anchors))
+        case "merge":
+            landing = merges.merge(git, job, forks)
+            if len(landing.pack) > PACK_BYTES_MAX:
+                raise TooMuch
+            result = PullResult(landing=landing)
+            # New commits have a date, and a missing commit may be pushed again.
+            if job.order or landing.assessment.gone:
+                result.cache_s = 0
+            return result
