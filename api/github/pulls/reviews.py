@@ -6,6 +6,7 @@ from starlette.responses import Response
 
 from api.github.pulls import comments, shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
+from api.github.pulls.comments import OnLine
 from api.github.request import ApiRequest
 from api.problems import problem
 from node.pulls.edits import review_of
@@ -29,7 +30,7 @@ class _NewReview(Body):
     event: Literal["APPROVE", "REQUEST_CHANGES", "COMMENT", "PENDING", ""] | None = None
     body: str | None = None
     commit_id: str | None = None
-    comments: tuple[comments.OnLine, ...] | None = None
+    comments: tuple[OnLine, ...] | None = None
 
 
 class _Text(Body):
