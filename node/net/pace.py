@@ -13,12 +13,13 @@ FORWARDED_S = 3600.0
 
 
 class Pace:
-    """Judges a client while output waits for it."""
+    """Judges a client while output waits for it. Each byte earns time, up to one period.
+    TCP shows progress in steps, so fixed periods would cut off some clients above the minimum."""
 
     def __init__(self, period_s: float, bytes_min: int = BYTES_MIN) -> None:
         self._period_s = period_s
         self._bytes_min = bytes_min
-        self._began_at: float | None = None
+        self._due_at: float | None = None
         self._position = 0
 
     @property
@@ -27,12 +28,15 @@ class Pace:
 
     def restart(self) -> None:
         """Records that no output waits for the client."""
-        self._began_at = None
+        self._due_at = None
 
     def is_missed(self, now: float, connection: TcpState | None, unsent_bytes: int) -> bool:
         """Call it many times in a period. ``unsent_bytes`` counts if the kernel tells nothing."""
         position = (connection and connection.delivered_bytes) or unsent_bytes
-        if self._began_at is None or abs(position - self._position) >= self._bytes_min:
-            self._began_at = now
-            self._position = position
-        return now - self._began_at >= self._period_s
+        latest_at = now + self._period_s
+        if self._due_at is None:
+            self._due_at = latest_at
+        earned_s = abs(position - self._position) * self._period_s / self._bytes_min
+        self._due_at = min(self._due_at + earned_s, latest_at)
+        self._position = position
+        return now >= self._due_at

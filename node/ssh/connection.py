@@ -126,7 +126,7 @@ async def _postpone_keepalives(
         if state.delivered_bytes >= delivered_bytes + PROGRESS_BYTES:
             delivered_bytes = state.delivered_bytes
             connection.set_keepalive(KEEPALIVE_S)
-        await asyncio.sleep(KEEPALIVE_S / 3)
+        await asyncio.sleep(KEEPALIVE_S / 15)
 
 
 class _Connection(asyncssh.SSHServerConnection):

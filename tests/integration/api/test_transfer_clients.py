@@ -120,11 +120,11 @@ async def steady(link):
 
 
 async def above_minimum(link):
-    await link.crawl(1.5 * MINIMUM, 4 * PERIOD_S)
+    await link.crawl(1.2 * MINIMUM, 5 * PERIOD_S)
 
 
 async def below_minimum(link):
-    await link.crawl(0.6 * MINIMUM, 4 * PERIOD_S)
+    await link.crawl(0.5 * MINIMUM, 5 * PERIOD_S)
 
 
 async def transfer(site, kind, node, link, *arguments):
