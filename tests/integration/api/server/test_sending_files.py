@@ -96,7 +96,8 @@ async def test_fast_and_slow_clients_get_the_whole_body_and_can_reuse_the_connec
         asyncio.timeout(30),
         serving(tmp_path, app=Sender(file, size, piece_bytes), tls=tls) as server,
     ):
-        for client in (await server.connect(), await slow(server)):
+        for connect in (Server.connect, slow):
+            client = await connect(server)  # only now, or it could time out while it waits
             for _ in range(2):
                 await client.send(ASK)
                 assert await body(client) == b"first" + CONTENT[:size] + b"last"
