@@ -8,8 +8,24 @@ import random
 import re
 import tarfile
 
-from tests.compatibility import deferred, level_3, level_4, level_5, level_6, other_hosts, receiver
-from tests.compatibility.fixtures import FAR_NODE, GROWN_BASE_PORT, NODES, TIMEOUT_S, extract
+from tests.compatibility import (
+    deferred,
+    level_3,
+    level_4,
+    level_5,
+    level_6,
+    level_7,
+    other_hosts,
+    receiver,
+)
+from tests.compatibility.fixtures import (
+    FAR_NODE,
+    GROWN_BASE_PORT,
+    NODES,
+    TIMEOUT_S,
+    extract,
+    unpack,
+)
 from tests.support.cluster.harness import Work, free_port_range, git, refs_of, run
 from tests.support.waiting import wait
 
@@ -90,6 +106,20 @@ def record_restored(cluster, target):
         assert cluster.expected["restoration"]["awaits_takeover"]
         _stop(cluster)
     _archive(cluster, target / "restored.tar.xz", *other_hosts.ARCHIVED)
+
+
+def record_archived(cluster, target):
+    restored = unpack(target.name, "restored", cluster.folder)
+    cluster.settings = level_7.SETTINGS
+    cluster.token = restored.token
+    cluster.base_port = restored.base_port
+    cluster.expected |= restored.expected | {"base_port": cluster.base_port}
+    with other_hosts.git_host(cluster.folder), other_hosts.bucket(cluster.folder):
+        level_7.restore_again(cluster)
+        level_7.fill(cluster)
+        _describe(cluster)
+        _stop(cluster)
+    _archive(cluster, target / "archived.tar.xz", *other_hosts.ARCHIVED)
 
 
 def has_command(cluster, name):

@@ -16,6 +16,8 @@
                     in a folder; see ``level_6.py``.
     restored.tar.xz From 0.7.0. A cluster that was restored from that bucket, and has not taken
                     over.
+    archived.tar.xz From 0.8.0. A cluster that was restored twice, and whose old access records are
+                    only in archives. Includes the other hosts; see ``level_7.py``.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
                     describes them.
 
@@ -41,7 +43,16 @@ from tests.support.cluster.harness import Cluster, free_port_range, run, run_git
 from tests.support.waiting import wait
 
 FOLDER = Path(__file__).parent / "releases"
-RELEASES = ("c5eb477", "bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f", "066be479")
+RELEASES = (
+    "c5eb477",
+    "bc91165",
+    "0252c061",
+    "9500abfe",
+    "7146d9fd",
+    "1097801f",
+    "066be479",
+    "436b9e9b",
+)
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]
 STATES = ("clean", "killed")

@@ -41,6 +41,7 @@ ENCRYPTED = ("encrypted", "--secret-file", "backup.secret")
 CALLS = (
     "schedule-backup $BACKUP --dry-run --json",
     "schedule-backup $BACKUP --keep 3 --at 04:00 --yes --json",
+    "schedule-backup $BACKUP --update --at 05:00 --yes --json",
     "backup make $BACKUP --with-keys --json",
     "schedule-backup --now --json",
     "schedule-backup --show --json",

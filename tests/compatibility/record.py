@@ -30,6 +30,7 @@ LATER_STATES = (
     ("deferred", "schedule-backup", data.record_deferred),
     ("mirrored", "push-mirror", data.record_mirrored),
     ("restored", "take-over", data.record_restored),
+    ("archived", "manual", data.record_archived),
 )
 """Each state, a command that came with the first release that has the state, and its recorder."""
 
