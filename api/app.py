@@ -46,6 +46,7 @@ from api.rest.operations.drills import DrillRoutes
 from api.rest.operations.expiries import ExpiryRoutes
 from api.rest.operations.health import HealthRoutes
 from api.rest.operations.links import LinkRoutes
+from api.rest.operations.lost_archives import LostArchiveRoutes
 from api.rest.operations.nodes import NodeRoutes
 from api.rest.operations.recovery import RecoveryRoutes
 from api.rest.operations.rejoin import RejoinRoutes
@@ -155,6 +156,7 @@ def create_app(
         OffboardingRoutes(service, config).router,
         LastUseRoutes(service).router,
         ExpiryRoutes(service).router,
+        LostArchiveRoutes(service).router,
         QuotaRoutes(service).router,
         MissingFileRoutes(service).router,
         PreviewRoutes(service, config).router,

@@ -156,6 +156,8 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("PUT", "/-/restoration"): ADMIN,
     ("PUT", "/-/restoration/takeover"): ADMIN,
     ("GET", "/-/expiring"): ADMIN,
+    ("GET", "/-/lost-archives"): ADMIN,
+    ("DELETE", "/-/lost-archives/{sha256}"): OPERATOR,
     ("GET", "/-/links"): ADMIN,
     ("GET", "/-/links/{node}/rates"): ADMIN,
     ("GET", "/-/upgrade"): ADMIN,

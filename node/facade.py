@@ -10,6 +10,7 @@ from node.service.access.expiries import Expiries
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
+from node.service.admin.archive_repair import ArchiveRepair
 from node.service.admin.hooks import HookService
 from node.service.admin.mirrors import MirrorService
 from node.service.admin.restorations import Restorations
@@ -78,6 +79,7 @@ class Service:
     sweeps: Sweeps
     snapshots: NodeSnapshots
     restorations: Restorations
+    archive_repair: ArchiveRepair
     edits: AccessEdits
     offboarding: Offboarding
     access_log: AccessLogReader

@@ -95,6 +95,7 @@ from node.service.access.expiries import Expiries
 from node.service.access.last_uses import LastUses
 from node.service.admin.access_edits import AccessEdits
 from node.service.admin.access_log import AccessLogReader
+from node.service.admin.archive_repair import ArchiveRepair
 from node.service.admin.archiver import Archiver
 from node.service.admin.hook_upkeep import HookUpkeep
 from node.service.admin.hooks import HookService
@@ -215,7 +216,9 @@ class Runtime:
         self.health = health = Health(base, replication, repairs, placement, adapters)
         self.git = git = GitServices(base, replication, repairs, placement.access, adapters.bucket)
         self.admin = admin = Administration(base, replication, placement, git, adapters.probe)
-        self.housekeeping = housekeeping = Housekeeping(base, replication, git, admin.writer)
+        self.housekeeping = housekeeping = Housekeeping(
+            base, replication, git, placement.access, admin.writer
+        )
 
         self.service = _client_service(
             base=base,
@@ -357,6 +360,7 @@ class Runtime:
         spawn(supervisor("the removal of dropped entries", self.admin.part_removal.run))
         spawn(supervisor("the removal of expired tokens", self.admin.token_removal.run))
         spawn(supervisor("the archiving of access records", self.housekeeping.archiver.run))
+        spawn(supervisor("the repair of archives", self.housekeeping.archive_repair.run))
         spawn(supervisor("the disk monitor", self.base.disk.watch))
         spawn(supervisor("the comparison of write delays", self.health.slow_disk.watch))
         spawn(supervisor("the comparison of links", self.health.network.watch))
@@ -530,7 +534,7 @@ class Replication:
         self.records = Records(storage.journal, cluster.peers, activity.transactions)
         self.distributor = Distributor(env, cluster)
         self.history = HistoryReader(storage.journal, cluster.peers)
-        self.old_records = OldRecords(self.replicas, activity.files)
+        self.old_records = OldRecords(self.replicas, activity.files, storage.store.files)
         self.relays = Relays(env.config, storage.store, cluster, activity.files)
         self.membership = Membership(
             env=env,
@@ -870,7 +874,12 @@ class Housekeeping:
     """The components that measure the stored data and keep it small."""
 
     def __init__(
-        self, base: Base, replication: Replication, git: GitServices, writer: ListWriter
+        self,
+        base: Base,
+        replication: Replication,
+        git: GitServices,
+        access: Access,
+        writer: ListWriter,
     ) -> None:
         env, storage, cluster, activity = base.parts
         replicas = replication.replicas
@@ -888,6 +897,16 @@ class Housekeeping:
             relays=replication.relays,
             replacing=replacing,
             writer=writer,
+        )
+        self.archive_repair = ArchiveRepair(
+            env=env,
+            storage=storage,
+            replicas=replicas,
+            old_records=replication.old_records,
+            archiver=self.archiver,
+            access=access,
+            reads=git.reads,
+            writes=git.writes,
         )
         self.packing = PackScheduler(
             env=env,
@@ -989,6 +1008,7 @@ def _client_service(
         files=git.lfs,
         bucket=git.bucket,
         restorations=Restorations(env, storage, access, writer),
+        archive_repair=housekeeping.archive_repair,
         missing_files=MissingFiles(storage, contents, access),
         archives=LargeFileArchives(access, git.lfs),
         metadata=git.metadata,

@@ -191,6 +191,7 @@ SECTIONS: dict[str, dict[str, str | LazyGroup | None]] = {
             export="access.transfer:export",
             import_="access.transfer:import_",
             log="access.log:show",
+            lost="access.lost:lost",
         ),
         "audit": "audit.audit:audit",
     },

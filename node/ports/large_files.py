@@ -77,6 +77,10 @@ class FileStore(Protocol):
         requested. With ``fully``, the check is the SHA-256 and not a noted checksum."""
         ...
 
+    async def remains(self, name: str) -> Sequence[bytes]:
+        """Returns this disk's copies of a file that fits into memory, even damaged ones."""
+        ...
+
     async def prefixes(self) -> set[str]:
         """Returns the distinct two-digit prefixes of all file names.
         Also removes unfinished files from earlier processes."""

@@ -83,6 +83,7 @@ class Feature(Enum):
     SMALL_FILES = 8, "faster uploads of many small files to Git LFS"
     HASHED_ENVELOPES = 8, "faster signatures of large messages"
     PULL_REQUESTS = 8, "pull requests, and protection rules that require them"
+    LOST_ARCHIVES = 8, "saving what is left of a lost archive, and accepting its loss"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level

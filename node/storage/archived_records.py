@@ -1,6 +1,6 @@
 """Reads the archives of access records (K11) from a data directory, without its node."""
 
-from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from node.access.archive import PREFIX, Archives, Wanted, blobs_in
@@ -8,6 +8,7 @@ from node.access.records import ACCESS_REPOSITORY
 from node.protocol.model.ids import Oid
 from node.storage.git.process import Git
 from node.storage.lfs.disk import FOLDER
+from node.storage.lfs.remains import copies_of
 
 
 def archived_blobs(git: Git, data_dir: Path, wanted: Wanted) -> dict[Oid, bytes]:
@@ -16,9 +17,8 @@ def archived_blobs(git: Git, data_dir: Path, wanted: Wanted) -> dict[Oid, bytes]
     found = dict[Oid, bytes]()
     repository = data_dir / f"{ACCESS_REPOSITORY}.git"
     if wanted and repository.is_dir():
-        for name, oids in Archives(_tags(git, repository)).holding(wanted).items():
-            with suppress(OSError):
-                found |= blobs_in((data_dir / FOLDER / name[:2] / name).read_bytes(), oids)
+        for names, oids in Archives(_tags(git, repository)).holding(wanted).items():
+            found |= blobs_in(chain(*(copies_of(data_dir / FOLDER, each) for each in names)), oids)
     return found
 
 

@@ -162,6 +162,8 @@ TABLE = {
     ("GET", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("DELETE", "/-/bucket/unneeded/{prefix}"): ROOTS,
     ("GET", "/-/expiring"): ROOTS,
+    ("GET", "/-/lost-archives"): ROOTS,
+    ("DELETE", "/-/lost-archives/{sha256}"): OPERATORS,
     ("GET", "/-/restoration"): ROOTS,
     ("PUT", "/-/restoration"): ROOTS,
     ("PUT", "/-/restoration/takeover"): ROOTS,

@@ -17,6 +17,8 @@ packs is the only record of progress, so any node can continue an interrupted ga
 """
 
 from collections.abc import Sequence
+from contextlib import aclosing
+from dataclasses import replace
 from functools import partial
 
 import structlog
@@ -24,16 +26,18 @@ import structlog
 from node.access.archive import Archives
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.config import Config
-from node.maintenance.housekeeping.gc_roots import kept_by_mark, oldest_kept, roots_of
+from node.maintenance.housekeeping.gc_roots import kept_by_mark, mark_of, oldest_kept, roots_of
 from node.maintenance.housekeeping.lfs_gc import drop_files
 from node.maintenance.housekeeping.pack_replacement import Interrupted, NotReplaced, PackReplacement
 from node.peers.peers import Peers
+from node.ports.errors import FileRefused
 from node.ports.objects import ObjectStore
 from node.protocol import repack
 from node.protocol.features import Feature
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import Oid
+from node.protocol.model.lfs import LargeFile
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.protocol.repack import in_groups, is_empty, size_of
@@ -103,6 +107,7 @@ class GarbageCollector:
         repacker = self._replacing.repacker
         began_at = self._env.clock.now()
         packs = _marked(register)
+        await self._check_archives(register)
         roots = await self._roots(register)
         size_before = sum(map(size_of, packs))
         count = len(packs)
@@ -125,13 +130,17 @@ class GarbageCollector:
                 await repacker.check_collected(retained, roots)
             return retained
 
+        async def before_proposal() -> None:
+            await self._check_archives(register)
+            await drop_files(self._storage.journal, self._replacing, register, [retained])
+
         retained = await self._replacing.make(ChangeKind.SWEEP, register, packs, checked)
         await self._replacing.propose(
             ChangeKind.SWEEP,
             register,
             retained,
             register.marked_packs,
-            partial(drop_files, self._storage.journal, self._replacing, register, [retained]),
+            before_proposal,
             "rest" if in_pieces else UNSET,
         )
 
@@ -207,13 +216,44 @@ class GarbageCollector:
             await repacker.check_piece(on_disk.name, message.packs[0], beside, roots)
         else:
             await repacker.check_collected(message.packs[0], roots)
+        await self._check_archives(on_disk)
 
     async def _roots(self, register: Register) -> set[Oid]:
         keeps_from = await kept_by_mark(self._storage.journal, register)
-        is_access = register.repository == ACCESS_REPOSITORY.key
-        if is_access and keeps_from > Archives(register.refs.resident).last_version:
-            raise NotReplaced(f"the records up to version {keeps_from} are not archived")
         return await roots_of(self._storage.journal, register, keeps_from, register.marked)
+
+    async def _check_archives(self, register: Register) -> None:
+        """Raises unless this node has an intact archive of the access records that the collection
+        removes (K11). A damaged copy is set aside, and then downloaded or rebuilt."""
+        if register.repository != ACCESS_REPOSITORY.key:
+            return
+        journal = self._storage.journal
+        mark = await mark_of(journal, register)
+        archives = Archives(register.refs.resident)
+        if mark.keeps_from > archives.last_version:
+            raise NotReplaced(f"the records up to version {mark.keeps_from} are not archived")
+        # The previous collection has removed the records of the earlier archives.
+        collected = await kept_by_mark(journal, replace(register, marked=mark.marked))
+        bad = []
+        for archive in archives:
+            listed = register.files.get(archive.sha256)  # an accepted loss is not listed
+            is_needed = collected < archive.last_version <= mark.keeps_from
+            if listed and is_needed and not await self._is_intact(listed.file):
+                bad.append(archive.sha256)
+        if bad:
+            raise NotReplaced(f"the archive {bad[0]} is missing or damaged on this node")
+
+    async def _is_intact(self, file: LargeFile) -> bool:
+        files = self._storage.store.files
+        if await files.lacking([file], durably=True):
+            return False
+        try:
+            async with aclosing(files.read(file, 0, fully=True)) as pieces:
+                async for _ in pieces:
+                    pass
+        except FileRefused:
+            return False
+        return True
 
 
 def _marked(register: Register) -> list[PackRef]:

@@ -265,7 +265,8 @@ class LfsReconciler:
             problem = (
                 "archives of old access records were not fetched; start any node that is down, "
                 "or copy them from .lfs on an old disk or snapshot to the same path in this node's "
-                "data directory, and verify again; present rights do not depend on them"
+                "data directory, and verify again; present rights do not depend on them; "
+                "if they are lost for good, run: gitquorum access lost --accept"
             )
         elif lost:
             problem = (

@@ -13,6 +13,7 @@ unable to archive, so the others step in by rank once an archive is overdue.
 """
 
 import asyncio
+from contextlib import aclosing
 from hashlib import sha256
 
 import structlog
@@ -28,7 +29,7 @@ from node.access.archive import (
 )
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.maintenance.housekeeping.garbage_collection import obstacle_on_node
-from node.maintenance.housekeeping.gc_roots import HISTORY_PAGE, history_page, kept_by_mark
+from node.maintenance.housekeeping.gc_roots import kept_by_mark
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
 from node.ports.errors import NodeError, StorageError
 from node.protocol.features import Feature
@@ -36,6 +37,7 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Digest, Oid, RefName
 from node.protocol.model.lfs import LargeFile, LfsUpdate
 from node.protocol.model.register import Register, preferred
+from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.relay import Relays
@@ -73,6 +75,7 @@ class Archiver:
         self._env = env
         self._storage = storage
         self._peers = cluster.peers
+        self._history = HistoryReader(storage.journal, cluster.peers)
         self._replicas = replicas
         self._relays = relays
         self._replacing = replacing
@@ -106,7 +109,7 @@ class Archiver:
                 return
             began_at = clock.now()
             last, content = await self._build(register, since)
-            await self._store(register, last, content)
+            await self.store(register, last, content)
             has_archived = True
             await asyncio.sleep(REST * (clock.now() - began_at))
 
@@ -135,7 +138,7 @@ class Archiver:
         """Returns the last version and the content of the archive that follows ``since``."""
         count = VERSIONS_MAX
         while True:
-            last, oids = await self._named(register, since, since + count)
+            last, oids = await self.named(register, since, since + count)
             count = (last - since) // 2
             blocks = list[Block]()
             for first in range(0, len(oids), READ_BLOBS):
@@ -145,13 +148,14 @@ class Archiver:
             else:
                 return last, content_of(blocks)
 
-    async def _named(self, register: Register, since: int, until: int) -> tuple[int, list[Oid]]:
+    async def named(self, register: Register, since: int, until: int) -> tuple[int, list[Oid]]:
         """Returns the last version that fits into the archive, and the blobs up to it.
         The versions of each record are adjacent, so that they compress well."""
         tags = dict[Oid, RefName]()
-        while since < until and len(tags) < BLOBS_MAX:
-            limit = min(HISTORY_PAGE, until - since)
-            for entry in await history_page(self._storage.journal, register, since, limit):
+        async with aclosing(
+            self._history.forward(register, range(since + 1, until + 1))
+        ) as entries:
+            async for entry in entries:
                 since += 1
                 tags |= tags_by_blob(entry.change)
                 if len(tags) >= BLOBS_MAX:
@@ -168,20 +172,24 @@ class Archiver:
             self._storage.damage_signs.add(register, problem)
             raise StorageError(problem)
         blocks = await asyncio.to_thread(blocks_of, oids, blobs)
-        if await asyncio.to_thread(blobs_in, content_of(blocks), oids) != blobs:
+        if await asyncio.to_thread(blobs_in, [content_of(blocks)], oids) != blobs:
             raise StorageError("invariant: an archive does not decode to its records")
         return blocks
 
-    async def _store(self, register: Register, last: int, content: bytes) -> None:
+    async def store(self, register: Register, last: int, content: bytes) -> None:
+        """Puts an archive on a quorum, and lists and tags it unless that is done."""
         checksum = await asyncio.to_thread(sha256, content)
         file = LargeFile(Digest(checksum.hexdigest()), len(content))
         with self._storage.store.files.kept([file]):
             upload = self._env.entropy.txn_id()
             await self._relays.on_quorum(register, file, upload, as_stream(content))
-            await self._replacing.submit(ChangeKind.UPLOAD, register, lfs=LfsUpdate(adds=(file,)))
+            if file.sha256 not in register.files:
+                update = LfsUpdate(adds=(file,))
+                await self._replacing.submit(ChangeKind.UPLOAD, register, lfs=update)
         tag = Archive(last, file.sha256).tag
-        await self._writer.change(SYSTEM, lambda _: {tag: b"true"})
-        log.info("access records archived", version=last, bytes=len(content))
+        if tag not in register.refs:
+            await self._writer.change(SYSTEM, lambda _: {tag: b"true"})
+            log.info("access records archived", version=last, bytes=len(content))
 
     async def _collect_if_due(self, register: Register, archived: int) -> None:
         """A collection rewrites the current records, so it waits until the archived changes amount

@@ -36,6 +36,7 @@ from node.storage.files import fsync
 from node.storage.lfs.incoming import DiskIncomingFile
 from node.storage.lfs.outgoing import DAMAGED, OutgoingFile
 from node.storage.lfs.small_files import SmallFile, write_together
+from node.storage.lfs.remains import copies_of
 from node.storage.threads import Threads
 
 FOLDER = ".lfs"
@@ -136,6 +137,9 @@ class DiskFiles:
     ) -> AsyncGenerator[bytes | Stored, None]:
         path = self._path(file.sha256)
         return OutgoingFile(path, file, offset, self._threads, fully=fully).pieces()
+
+    async def remains(self, name: str) -> Sequence[bytes]:
+        return await self._threads.run(lambda: list(copies_of(self._folder, name)))
 
     # ------------------------------------------------------------ removing
 

@@ -1,7 +1,6 @@
 """Old access records move from the packs to archives, and the access log keeps them all (K11)."""
 
 import asyncio
-import random
 from contextlib import asynccontextmanager
 from unittest.mock import patch
 
@@ -10,6 +9,7 @@ import pytest
 from node.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.folder.backup_set import Outline
+from node.membership.upgrade import UpgradeRefused
 from node.outposts.credentials import Credentials
 from node.outposts.ref_history import Admission
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
@@ -208,12 +208,83 @@ async def test_no_record_is_collected_before_it_is_archived(tmp_path, monkeypatc
             await housekeeping.packing._collector.collect(await newest(box))
 
 
-def test_a_damaged_archive_loses_records_but_never_falsifies_one():
+def test_a_damaged_archive_loses_at_most_one_block_and_never_falsifies_a_record():
     contents = (b"record %d" % number for number in range(150))
     blobs = {ObjectFormat.SHA1.oid_of(b"blob", each): each for each in contents}
     content = content_of(blocks_of(list(blobs), blobs))
-    assert blobs_in(content, blobs) == blobs
-    for at in (*range(8), *random.Random(0).sample(range(len(content)), 100)):
+    assert blobs_in([content], blobs) == blobs
+    order = list(blobs)
+    blocks = [set(order[first : first + 64]) for first in (0, 64, 128)]
+    for at in range(len(content)):
         damaged = bytearray(content)
-        damaged[at] ^= 0xFF
-        assert blobs_in(bytes(damaged), blobs).items() < blobs.items()
+        damaged[at] ^= 1 << at % 8
+        found = blobs_in([bytes(damaged)], blobs)
+        assert found.items() <= blobs.items()
+        assert any(blobs.keys() - found.keys() <= block for block in blocks)
+
+
+def damage(folder, node, share):
+    """Flips one bit of the node's copy of each archive, at this share of its length."""
+    for path in (folder / node / FOLDER).glob("??/" + "?" * 64):
+        content = bytearray(path.read_bytes())
+        content[int(len(content) * share)] ^= 1
+        path.chmod(0o600)
+        path.write_bytes(content)
+
+
+async def test_a_damaged_archive_stops_the_collection_until_it_is_rebuilt(tmp_path):
+    async with edited_often(tmp_path, (A,)) as (cluster, first):
+        box = cluster[A]
+        housekeeping = box.runtime.housekeeping
+        logged = await access_log(box)
+        async with box.store.repacker._turn:
+            await archive(cluster)
+            damage(tmp_path, A, 0.5)
+            register = await newest(box)
+            with pytest.raises(NodeError, match="missing or damaged"):
+                await housekeeping.packing._collector.collect(register)
+
+        await housekeeping.archive_repair.round()
+        assert (await newest(box)).files.keys() == register.files.keys()
+        await wait_collected(box, first)
+        assert await access_log(box) == logged
+
+
+async def test_what_one_node_can_read_of_a_lost_archive_outlasts_the_acceptance(tmp_path):
+    async with edited_often(tmp_path, (A, B, C)) as (cluster, first):
+        await archive(cluster)
+        for box in cluster.boxes.values():
+            await wait_collected(box, first)
+        files = (await newest(cluster[A])).files
+        await until(lambda: len(list(tmp_path.glob(f"*/{FOLDER}/??/*"))) == 3 * len(files))
+        for node in (A, C):
+            for path in (tmp_path / node / FOLDER).glob("??/*"):
+                path.unlink()
+        for path in (tmp_path / B / FOLDER).glob("??/*"):
+            path.chmod(0o600)
+            path.write_bytes(path.read_bytes()[:-30])
+        readable = await access_log(cluster[B])
+        assert any(each.problem for each in readable)
+        assert await access_log(cluster[A]) != readable
+
+        repair = cluster[A].service.archive_repair
+        cluster.network.down.add(C)
+        with pytest.raises(ReadUnavailable):
+            await repair.losses()
+        cluster.network.down.clear()
+        await until(lambda: not cluster[A].runtime.cluster.peers.silent)
+        losses = await repair.losses()
+        assert {each.sha256 for each in losses} == files.keys()
+        with patch.object(Feature.LOST_ARCHIVES, "level", 99), pytest.raises(UpgradeRefused):
+            await repair.accept(losses[0].sha256, by=OPERATOR)
+        for loss in losses:
+            accepted = await repair.accept(loss.sha256, by=OPERATOR)
+            assert accepted == (loss if loss.records_lost else None)  # or it was rebuilt
+        assert await repair.losses() == []
+        assert await repair.accept(losses[0].sha256, by=OPERATOR) is None
+
+        await newest(cluster[B])
+        await cluster[B].service.archive_repair.round()
+        assert await access_log(cluster[A]) == readable
+        dropped = files.keys() - (await newest(cluster[A])).files.keys()
+        assert dropped == {each.sha256 for each in losses if each.records_lost}

@@ -70,6 +70,9 @@ class MemoryFiles:
         for at in range(offset, len(content), PIECE_BYTES):
             yield content[at : at + PIECE_BYTES]
 
+    async def remains(self, name: str) -> Sequence[bytes]:
+        return [self.whole[name]] if name in self.whole else []
+
     async def prefixes(self) -> set[str]:
         return {name[:2] for name in self.whole}
 

@@ -236,7 +236,7 @@ async def test_a_newcomer_votes_without_the_archives_and_the_drain_waits_for_the
         leaver = voters[-1]
         cluster.lose(lambda sender, _, it: sender not in voters and isinstance(it, DownloadFile))
         register = (await cluster[voters[0]].replica(ACCESS_REPOSITORY)).register
-        await cluster[voters[0]].runtime.housekeeping.archiver._store(register, 1, b"an archive")
+        await cluster[voters[0]].runtime.housekeeping.archiver.store(register, 1, b"an archive")
         await cluster.drain(leaver, voters[0])
         await cluster.wait_for(lambda: leaver not in cluster.voters(ACCESS_REPOSITORY).nodes)
         await cluster.settle(30)

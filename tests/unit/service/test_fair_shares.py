@@ -206,18 +206,20 @@ async def test_a_full_queue_of_searches_for_missing_files_lets_another_owner_in(
 
 @simulated
 async def test_stalled_reads_of_old_access_records_let_another_account_in(monkeypatch):
-    async def stall(file):
+    async def stall(*_):
         await asyncio.Event().wait()
 
     archives = SimpleNamespace(holding=lambda wanted: {"archive": wanted})
     monkeypatch.setattr(asyncio, "to_thread", AsyncMock(return_value=archives))
     replica = MagicMock(read_blobs=AsyncMock(return_value={}))
-    records = old_records.OldRecords(SimpleNamespace(get=AsyncMock(return_value=replica)), None)
-    records._content = AsyncMock(side_effect=stall)
+    records = old_records.OldRecords(
+        SimpleNamespace(get=AsyncMock(return_value=replica)), None, None
+    )
+    records.copies = AsyncMock(side_effect=stall)
     clients = [*["bob"] * (old_records.READS_MAX + 2), "ada"]
     reads = [asyncio.create_task(records.blobs(None, {"oid": 1}, each)) for each in clients]
     await asyncio.sleep(1)
-    assert records._content.await_count == old_records.READS_MAX + 1
+    assert records.copies.await_count == old_records.READS_MAX + 1
     await cancel_all(reads)
 
 

@@ -1,0 +1,234 @@
+"""Repairs the archives of access records that no peer can supply, and accepts their loss (K11).
+
+A node gathers the records of such an archive from its packs, from the other archives of the same
+range, and from its damaged copy. If it finds all of them, the result is the archive itself.
+Otherwise it stores what it has found as a further archive of that range, so that every node can
+read those records. Nodes with different damage thus complete each other's work.
+
+An operator accepts a loss by dropping the archive's file. The tag stays, so that readers still know
+the range, and report the records that they cannot find.
+"""
+
+import asyncio
+from dataclasses import dataclass
+from hashlib import sha256
+
+import structlog
+
+from node.access.archive import Archive, Archives, Block, blobs_in, blocks_of, content_of
+from node.access.records import ACCESS_REPOSITORY
+from node.access.rules import Credential, Right
+from node.membership.upgrade import UpgradeRefused
+from node.ports.errors import NodeError, RepositoryAbsent
+from node.protocol.consensus.outcome import Outcome, OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import LfsUpdate
+from node.protocol.model.register import Register
+from node.replica.old_records import OldRecords
+from node.replica.parts import Environment, Storage
+from node.replica.replicas import Replicas
+from node.service.access.authorizer import Access
+from node.service.admin.archiver import IDLE_S, READ_BLOBS, Archiver
+from node.service.admin.lists import NotWritten
+from node.service.read.reads import Consistency, Reads
+from node.service.write.request import WriteRequest
+from node.service.write.writes import Writes
+
+TRIES = 20
+"""A drop is rejected if an access record was written meanwhile (L5)."""
+
+log = structlog.get_logger()
+
+
+@dataclass(frozen=True, slots=True)
+class Loss:
+    """An archive of which no node has an intact copy."""
+
+    sha256: Digest
+    versions: range
+    records: int
+    """How many versions of records it had."""
+    records_lost: int
+    """How many of them this node cannot find anywhere."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Gathered:
+    loss: Loss
+    content: bytes
+    """An archive of the records that were found."""
+    has_unsaved: bool
+    """Whether some of them are in no intact archive."""
+
+
+class ArchiveRepair:
+    """Methods raise ``NodeError``."""
+
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        replicas: Replicas,
+        old_records: OldRecords,
+        archiver: Archiver,
+        access: Access,
+        reads: Reads,
+        writes: Writes,
+    ) -> None:
+        self._env = env
+        self._storage = storage
+        self._replicas = replicas
+        self._old_records = old_records
+        self._archiver = archiver
+        self._access = access
+        self._reads = reads
+        self._writes = writes
+        self._given_up: dict[Archive, tuple[bool, tuple[Digest, ...]]] = {}
+        """The archives that stay incomplete until the level, or their range's archives, change."""
+        self._gathering = asyncio.Lock()
+        """Keeps the archives of only one range in memory."""
+
+    async def run(self) -> None:
+        """Runs until cancelled."""
+        while True:
+            await asyncio.sleep(IDLE_S)
+            await self.round()
+
+    async def round(self) -> None:
+        """Repairs the archives that this node lacks and cannot download."""
+        replica = self._replicas.peek(ACCESS_REPOSITORY.key)
+        if not (self._replicas.open and replica):
+            return
+        for archive in Archives(replica.register.refs.resident):
+            try:
+                await self._repair_if_needed(replica.register, archive)
+            except NodeError as error:
+                log.warning("archive not repaired", file=archive.sha256, reason=str(error))
+
+    async def _repair_if_needed(self, register: Register, archive: Archive) -> None:
+        listed = register.files.get(archive.sha256)
+        if listed and not await self._storage.store.files.lacking([listed.file]):
+            self._given_up.pop(archive, None)
+            return
+        of_range = Archives(register.refs.resident).names_at(archive.last_version)
+        circumstances = self._allows_losses, of_range
+        if self._given_up.get(archive) == circumstances:
+            return
+        if listed and await self._old_records.fetch(listed.file):
+            return
+        # The loss may have been accepted on a node that had no damaged copy.
+        has_sources = listed or await self._storage.store.files.remains(archive.sha256)
+        if has_sources and await self._repair(register, archive) is None:
+            return
+        self._given_up[archive] = circumstances
+
+    @property
+    def _allows_losses(self) -> bool:
+        return self._storage.journal.levels.current.allows(Feature.LOST_ARCHIVES)
+
+    async def _repair(self, register: Register, archive: Archive) -> Loss | None:
+        """Returns ``None`` if the archive is whole again."""
+        found = await self._gather(register, archive)
+        checksum = await asyncio.to_thread(sha256, found.content)
+        if checksum.hexdigest() == archive.sha256:
+            await self._archiver.store(register, archive.last_version, found.content)
+            log.info("archive rebuilt", file=archive.sha256)
+            return None
+        if found.has_unsaved and self._allows_losses:
+            await self._archiver.store(register, archive.last_version, found.content)
+            log.warning("archive salvaged", file=archive.sha256, lost=found.loss.records_lost)
+        return found.loss
+
+    async def _gather(self, register: Register, archive: Archive) -> _Gathered:
+        archives = Archives(register.refs.resident)
+        since = max(archives.version_before(archive), register.deleted_at_version)
+        _, oids = await self._archiver.named(register, since, archive.last_version)
+        replica = await self._replicas.get(register.repository)
+        blocks = list[Block]()
+        count = 0
+        has_unsaved = False
+        async with self._gathering:
+            copies = await self._old_records.copies(
+                register, archives.names_at(archive.last_version)
+            )
+            for first in range(0, len(oids), READ_BLOBS):
+                some = oids[first : first + READ_BLOBS]
+                saved = await asyncio.to_thread(blobs_in, copies.intact, some)
+                rest = [oid for oid in some if oid not in saved]
+                unsaved = dict(await replica.read_blobs(register, rest))
+                unsaved |= await asyncio.to_thread(blobs_in, copies.damaged, rest - unsaved.keys())
+                blobs = saved | unsaved
+                blocks += await asyncio.to_thread(
+                    blocks_of, [oid for oid in some if oid in blobs], blobs
+                )
+                count += len(blobs)
+                has_unsaved |= bool(unsaved)
+        versions = range(since + 1, archive.last_version + 1)
+        loss = Loss(archive.sha256, versions, len(oids), len(oids) - count)
+        return _Gathered(loss, content_of(blocks), has_unsaved)
+
+    # ------------------------------------------------------------ for operators
+
+    async def losses(self) -> list[Loss]:
+        """Returns the losses that are not accepted. Fails unless every node answers."""
+        try:
+            register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+        except RepositoryAbsent:
+            return []
+        return [
+            (await self._gather(register, archive)).loss
+            for archive in Archives(register.refs.resident)
+            if await self._is_lost(register, archive)
+        ]
+
+    async def _is_lost(self, register: Register, archive: Archive) -> bool:
+        listed = register.files.get(archive.sha256)
+        return listed is not None and await self._old_records.content(listed.file) is None
+
+    async def accept(self, name: Digest, *, by: Credential) -> Loss | None:
+        """Saves what is left of an archive, and drops its file. Returns ``None`` if the archive is
+        not lost, or could be rebuilt. Raises ``UpgradeRefused``."""
+        who = await self._access.require(by, Right.OPERATOR)
+        level = self._storage.journal.levels.current.active
+        refusal = Feature.LOST_ARCHIVES.refusal("accepting the loss of an archive", level)
+        if refusal:
+            raise UpgradeRefused(refusal)
+        register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+        archives = Archives(register.refs.resident)
+        archive = next((each for each in archives if each.sha256 == name), None)
+        if archive is None or not await self._is_lost(register, archive):
+            return None
+        loss = await self._repair(register, archive)
+        if loss:
+            await self._drop(name, who.name, by)
+            log.warning("archive loss accepted", file=name, lost=loss.records_lost, actor=who.name)
+        return loss
+
+    async def _drop(self, name: Digest, actor: str, by: Credential) -> None:
+        for _ in range(TRIES):
+            outcome = await self._submit_drop(name, actor, by)
+            if outcome.kind is not OutcomeKind.REJECTED:
+                break
+        if outcome.kind is not OutcomeKind.COMMITTED:
+            raise NotWritten(outcome)
+
+    async def _submit_drop(self, name: Digest, actor: str, by: Credential) -> Outcome:
+        register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+        request = Request(
+            self._env.entropy.txn_id(),
+            actor,
+            self._env.config.me,
+            self._env.clock.wall_ms(),
+            marked=register.marked,
+            lfs=LfsUpdate(drops=(name,), searched=register.position.version),
+        )
+        return await self._writes.submit(
+            WriteRequest(
+                ChangeKind.DROP,
+                ACCESS_REPOSITORY,
+                request,
+                lambda: self._access.require(by, Right.OPERATOR),
+            )
+        )
