@@ -250,7 +250,7 @@ def test_a_record_missing_on_this_node_is_reported(
     recorded: Recorded, disk: Path, capsys: Capture
 ) -> None:
     without = Recorded(recorded.entries, {}, recorded.config)
-    assert run(without, disk, Text()) == 3
+    assert run(without, disk, Text()) == 6  # three changes, and the three present records
     assert "missing on this node" in capsys.readouterr().out
 
 
