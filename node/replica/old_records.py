@@ -89,7 +89,7 @@ class OldRecords:
             return await self._read(file)
         except FileLost:
             return None
-        except ReadUnavailable as error:
+        except (FileRefused, ReadUnavailable) as error:
             raise ReadUnavailable(
                 "no reachable node has an archive of old access records; try again, "
                 "and tell an admin to run: gitquorum doctor"

@@ -359,6 +359,7 @@ async def test_at_each_step_of_the_decay_of_an_archive(staged, seed, monkeypatch
                 (path,) = (cluster.disks / node / FOLDER).glob("??/" + "?" * 64)
                 content = bytearray(path.read_bytes())
                 content[scene.random.randrange(len(content) // 2, len(content) * 3 // 4)] ^= 1
+                content[-30:] = bytes(30)  # a single bit may cost no record
                 path.chmod(0o600)
                 path.write_bytes(content)
             await scene.audit(A)
