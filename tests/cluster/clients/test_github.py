@@ -71,6 +71,8 @@ def unused(monkeypatch):
     routes -= set(ROUTES[: len(SETTINGS)])
     # Covered by integration tests.
     routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}
+    # These are covered by test_pull_requests.py.
+    routes -= {each for each in ROUTES if re.search("/(pulls|issues)", each.path)}
 
     def checked(session, prepared, **options):
         answer = send(session, prepared, **options)

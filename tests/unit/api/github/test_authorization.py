@@ -19,7 +19,22 @@ from tests.support.authorization import (
 
 RULE = "~/branches/{ref}/protection"
 TEAMS = ("/orgs/{org}/teams/{team}", "/organizations/{org_id}/team/{team_id}")
+PULL = "~/pulls/{number}"
+COMMENTS = "~/pulls/comments/{comment} ~/issues/comments/{comment}"
 ROWS = (
+    (READERS, "GET", f"{PULL} {PULL}/commits {PULL}/files {PULL}/merge {PULL}/comments {COMMENTS}"),
+    (READERS, "GET", f"{PULL}/reviews {PULL}/reviews/{{review}} {PULL}/requested_reviewers"),
+    (READERS, "GET", f"{PULL}/reviews/{{review}}/comments"),
+    (READERS, "GET", "~/issues/{number}/comments ~/issues/{number}/labels"),
+    (READERS, "POST", f"{PULL}/reviews {PULL}/comments {PULL}/comments/{{comment}}/replies"),
+    (READERS, "POST", "~/issues/{number}/comments"),
+    (READERS, "PUT", f"{PULL}/reviews/{{review}}"),
+    *((READERS, method, COMMENTS) for method in ("PATCH", "DELETE")),
+    (WRITERS, "POST", f"~/pulls {PULL}/requested_reviewers"),
+    (WRITERS, "PATCH", PULL),
+    (WRITERS, "PUT", f"{PULL}/merge {PULL}/update-branch"),
+    (WRITERS, "DELETE", f"{PULL}/requested_reviewers"),
+    (ADMINS, "PUT", f"{PULL}/reviews/{{review}}/dismissals"),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
     (ANYBODY, "GET", "/user /user/repos /user/orgs"),
@@ -118,7 +133,8 @@ async def test_every_route_admits_exactly_the_authorized_clients(tmp_path):
     assert TABLE.keys() == {(route.method, route.path) for route in ROUTES}
     app = app_of(await three_repositories(), tmp_path)
     for (method, path), row in TABLE.items():
-        target = re.sub(r"\{\w+\}", "web", path.replace("{owner}", "acme"))
+        numbered = re.sub(r"\{(number|review|comment)\}", "1", path)
+        target = re.sub(r"\{\w+\}", "web", numbered.replace("{owner}", "acme"))
         for who, secret in COLUMNS.items():
             answer = await ask(
                 app, method, target, headers={"Authorization": f"token {secret}"} if secret else {}

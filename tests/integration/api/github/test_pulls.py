@@ -1,0 +1,296 @@
+"""Pull requests through GitHub's API: their states, what an approval is worth, and what lands."""
+
+import asyncio
+
+import pytest
+
+from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
+from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.names import RepositoryName
+from node.pulls import edits
+from node.service.pulls import pushers, requests
+from node.service.read.reads import Consistency
+from tests.support.github import WEB
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A, B, C
+from tests.support.pulls import team, text
+
+pytestmark = pytest.mark.usefixtures("unpaced_queries")
+
+
+async def register_of(t):
+    return await t.site.service.reads.read(RepositoryName.parse(WEB), Consistency.LINEARIZABLE)
+
+
+async def evidence_of(t, number):
+    return (await t.site.service.pulls.reader.get(await register_of(t), number)).pull.evidence
+
+
+async def test_an_approval_survives_what_leaves_the_result_alone_and_nothing_else(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic", "text", text(l5="ours"))
+        assert "At least 1 approving review is required" in await t.refusal(number)
+        await t.review(number)
+        await t.land(await t.propose("other", "text", text(l35="theirs")))
+        assert (await t.rita.get(f"pulls/{number}"))["mergeable_state"] == "clean"
+
+        await t.carol("PUT", f"pulls/{number}/update-branch", {}, 202)
+        assert (await t.rita.get(f"pulls/{number}"))["mergeable_state"] == "clean"
+        await t.carol("PUT", f"pulls/{number}/update-branch", {}, 422)
+
+        await t.write("topic", "text", text(l5=" ours", l35="theirs"))
+        assert "the result has changed since carol approved" in await t.refusal(number)
+        (unmet,) = (await t.rita.get(f"pulls/{number}"))["unmet_requirements"]
+        assert unmet["kind"] == "approvals"
+
+        await t.write("topic", "text", text(l5="ours", l35="theirs"))
+        landed = (await t.merge(number, "squash"))["sha"]
+        assert landed == await t.tip()
+        assert "already merged" in await t.refusal(number)
+        evidence = await evidence_of(t, number)
+        assert evidence.approvers == ("carol",)
+        assert evidence.merged_by == "bob/browser"
+
+
+async def test_only_the_rights_at_the_merge_count_and_a_renamed_account_stays_itself(tmp_path):
+    async with team(tmp_path, trash_days=7) as t:
+        number = await t.propose("topic")
+        await t.review(number, by=t.bob, status=422)
+        await t.review(number, by=t.rita, status=403)
+        await t.review(number)
+        await t.site.edit({"carol": {"disabled": True}})
+        assert "carol is not an account that may write" in await t.refusal(number)
+        await t.site.edit({"carol": {"disabled": None}})
+
+        await t.site.edit({"leads": {"kind": "group", "members": {"dave": "read"}}})
+        await t.protect(approvers=["leads"])
+        assert "required from leads, and the request has 0" in await t.refusal(number)
+        await t.write("topic", "more", "1\n", by=t.dave)
+        await t.dave("PATCH", "/api/v3/admin/users/dave", {"login": "david"}, 403)
+        await t.site.edit({"ada": {"admin": True}})
+        await t.ada("PATCH", "/api/v3/admin/users/dave", {"login": "david"})
+        await t.review(number, by=t.dave)
+        assert "david has pushed to topic" in await t.refusal(number)
+
+        await t.protect(skip_review=["bob"])
+        await t.merge(number)
+        assert (await evidence_of(t, number)).exempt
+
+
+async def test_whoever_merged_another_base_into_the_branch_cannot_approve_that_code(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic")
+        await t.branch("side")
+        await t.write("side", "unread", "1\n", by=t.carol)
+        await t.carol("PATCH", f"pulls/{number}", {"base": "side"})
+        await t.carol("PUT", f"pulls/{number}/update-branch", {}, 202)
+        await t.carol("PATCH", f"pulls/{number}", {"base": "main"})
+        await t.review(number)
+        assert "carol has pushed to topic" in await t.refusal(number)
+
+
+async def test_unknown_pushers_block_approvals_until_the_author_takes_the_branch_over(
+    tmp_path, monkeypatch
+):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic")
+        await t.write("topic", "more", "1\n", by=t.carol)
+        await t.branch("later")
+        monkeypatch.setattr(pushers, "CHANGES_MAX", 1)
+        await t.review(number)
+        assert "not known whether carol has pushed" in await t.refusal(number)
+        for state in ("closed", "open"):
+            await t.bob("PATCH", f"pulls/{number}", {"state": state})
+        await t.merge(number)
+
+
+async def test_a_veto_outlasts_pushes_until_an_admin_dismisses_it_with_a_reason(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic", draft=True)
+        veto = await t.review(number, "REQUEST_CHANGES", by=t.dave)
+        await t.write("topic", "more", "1\n")
+        await t.review(number)
+        refusal = await t.refusal(number)
+        assert "still a draft" in refusal
+        assert "Changes are requested by dave" in refusal
+
+        path = f"pulls/{number}/reviews/{veto['id']}/dismissals"
+        await t.bob("PUT", path, {"message": "Away"}, 403)
+        await t.ada("PUT", path, {"message": " "}, 422)
+        assert (await t.ada("PUT", path, {"message": "Away"})).json["state"] == "DISMISSED"
+        assert [each["body"] for each in await t.rita.get(f"issues/{number}/comments")] == ["Away"]
+        await t.bob("PATCH", f"pulls/{number}", {"draft": False})
+        await t.merge(number, status=409, sha="1" * 40)
+        await t.merge(number, status=422, sha="")
+        await t.merge(number)
+
+
+async def test_statuses_are_those_of_the_head_only_under_a_rule_with_approvals(tmp_path):
+    async with team(tmp_path) as t:
+        first = await t.propose("first")
+        second = await t.propose("second")
+        await t.protect(approvals=None, statuses=["ci"])
+        assert "lacks required statuses: ci is missing" in await t.refusal(first)
+        for branch in ("first", "second"):
+            await t.bob("POST", f"statuses/{branch}", {"state": "success", "context": "ci"})
+        assert "--approvals 0" in await t.refusal(first)
+        assert (await t.merge(first, "rebase"))["sha"] == await t.tip("first")
+        assert "--approvals 0" in await t.refusal(second, "rebase")
+
+        await t.protect(approvals=0, strict=True)
+        assert "must contain the tip of main" in await t.refusal(second)
+        await t.protect(strict=False)
+        await t.merge(second)
+        (status,) = (await evidence_of(t, second)).statuses
+        assert (status.context, status.state, status.reporter) == ("ci", "success", "bob")
+
+
+async def test_deleted_reused_and_stacked_branches_leave_a_way_on(tmp_path):
+    async with team(tmp_path) as t:
+        lower = await t.propose("lower")
+        upper = await t.propose("upper", base="lower")
+        await t.bob("POST", "pulls", {"title": "Again", "head": "lower", "base": "main"}, 422)
+        head = await t.tip("lower")
+        await t.land(lower)
+        await t.bob("DELETE", "git/refs/heads/lower")
+        assert (await t.rita.get(f"pulls/{upper}"))["base"]["ref"] == "main"
+        assert [each["number"] for each in await t.rita.get("pulls?base=main")] == [upper]
+        assert [each["filename"] for each in await t.rita.get(f"pulls/{upper}/files")] == ["upper"]
+        await t.bob("PATCH", f"pulls/{upper}", {"title": "Upper"})
+
+        reused = await t.propose("lower", "again")
+        assert (await t.rita.get(f"pulls/{lower}"))["head"]["sha"] == head
+        await t.bob("PATCH", f"pulls/{lower}", {"state": "open"}, 422)
+        await t.bob("DELETE", "git/refs/heads/lower")
+        assert "push it again, or close" in await t.refusal(reused)
+        await t.bob("PATCH", f"pulls/{reused}", {"state": "closed"})
+        await t.bob("PATCH", f"pulls/{reused}", {"state": "open"}, 422)
+        landed = await t.land(upper)
+        assert [each["number"] for each in await t.rita.get(f"commits/{landed}/pulls")] == [upper]
+
+        await t.branch("open")
+        plain = await t.propose("plain", base="open")
+        await t.bob("PATCH", "git/refs/heads/open", {"sha": await t.tip("plain")})
+        assert "already has every commit" in await t.refusal(plain)
+
+
+async def test_a_comment_follows_its_line_until_that_changes(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic", "text", text(l20="ours"))
+        path = f"pulls/{number}/comments"
+        for place in (
+            {"line": 20},
+            {"line": 20, "side": "LEFT"},
+            {"line": 31, "start_line": 30},
+            {"position": 5},
+        ):
+            await t.rita("POST", path, {"body": "Why?", "path": "text", **place}, 201)
+        for place in ({"line": 41}, {"position": 99}, {"line": 1, "path": "other"}, {}):
+            await t.rita("POST", path, {"body": "Why?", "path": "text", **place}, 422)
+
+        async def lines():
+            return [each.get("line") for each in await t.rita.get(path)]
+
+        assert await lines() == [20, 20, 31, 20]
+        assert (await t.rita.get(path))[0]["diff_hunk"].endswith("\n-line 20\n+ours")
+        await t.write("topic", "text", text(l1="one\ntwo\nthree", l20="ours"))
+        assert await lines() == [22, 20, 33, 22]
+        await t.write("topic", "text", text(l20="mine", l30="line 30\nbetween"))
+        assert await lines() == [None, 20, None, None]
+
+
+async def test_a_deleted_text_is_unreachable_and_only_its_author_or_an_admin_removes_it(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic", body="hunter2")
+        path = f"issues/{number}/comments"
+        comment = (await t.rita("POST", path, {"body": "hunter2"}, 201)).json["id"]
+        review = (await t.review(number, body="hunter2"))["id"]
+        await t.bob("DELETE", f"issues/comments/{comment}", status=403)
+        await t.ada("PATCH", f"issues/comments/{comment}", {"body": "Mine now"}, 403)
+        await t.ada("PUT", f"pulls/{number}/reviews/{review}", {"body": "Mine now"}, 403)
+        await t.ada("DELETE", f"pulls/comments/{comment}", status=404)
+
+        async def stored():
+            folder = await t.site.service.contents.folder(await register_of(t))
+            tips = [ref.oid for ref in (await register_of(t)).refs.values()]
+            return git("log", "--format=%B", *tips, cwd=folder.path)
+
+        assert (await stored()).count(b"hunter2") == 3
+        await t.ada("DELETE", f"issues/comments/{comment}", status=204)
+        await t.ada("PUT", f"pulls/{number}/reviews/{review}", {"body": ""})
+        await t.ada("PATCH", f"pulls/{number}", {"body": None})
+        assert b"hunter2" not in await stored()
+        await t.merge(number)
+
+
+async def test_input_beyond_a_limit_or_a_level_is_refused_and_writes_nothing(tmp_path, monkeypatch):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic")
+        await t.branch("second", "topic")
+        await t.rita("POST", f"issues/{number}/comments", {"body": "First"}, 201)
+        monkeypatch.setattr(edits, "COMMENTS_MAX", 1)
+        monkeypatch.setattr(requests, "OPEN_MAX", 1)
+        before = (await register_of(t)).position
+        new = {"title": "Second", "head": "second", "base": "main"}
+        for path, body in (
+            ("pulls", new),
+            ("pulls", new | {"title": "x" * 257}),
+            ("pulls", new | {"title": "two\nlines"}),
+            ("pulls", new | {"head": "stranger:second"}),
+            ("pulls", new | {"head": "absent"}),
+            ("pulls", new | {"labels": ["bug"]}),
+            (f"issues/{number}/comments", {"body": "Second"}),
+            (f"pulls/{number}/reviews", {"body": "Pending"}),
+            (f"pulls/{number}/reviews", {"event": "APPROVE", "commit_id": "1" * 40}),
+            (f"pulls/{number}/requested_reviewers", {"reviewers": ["stranger"]}),
+            (f"pulls/{number}/requested_reviewers", {"team_reviewers": ["leads"]}),
+        ):
+            await t.carol("POST", path, body, 422)
+        await t.rita("GET", f"pulls/{'9' * 30}", status=404)
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
+            refused = await t.bob("POST", "pulls", new, 409)
+        assert "upgrade finalize" in refused.json["message"]
+        assert (await register_of(t)).position == before
+        await t.review(number, body="")
+
+
+async def test_lists_are_complete_and_closed_requests_need_no_further_refs(tmp_path):
+    async with team(tmp_path) as t:
+        await t.branch("topic")
+        await t.write("topic", "file", "1\n")
+        for _ in range(4):
+            await t.bob("PATCH", f"pulls/{await t.open('topic')}", {"state": "closed"})
+        await t.open("topic")
+        await t.bob("PATCH", "pulls/2", {"title": "Edited"})
+
+        async def numbers(query):
+            return [each["number"] for each in await t.rita.get(f"pulls?{query}")]
+
+        assert await numbers("") == [5]
+        assert await numbers("state=all&per_page=2&page=2") == [3, 2]
+        assert await numbers("state=closed&direction=asc") == [1, 2, 3, 4]
+        assert await numbers("state=all&sort=updated&direction=desc&per_page=2") == [2, 5]
+        assert await numbers("state=all&head=acme:topic&per_page=1") == [5]
+        assert await numbers("state=all&head=other:topic") == []
+        link = (await t.rita("GET", "pulls?state=all&per_page=2")).headers["link"]
+        assert 'page=3>; rel="last"' in link
+        refs = (await register_of(t)).refs
+        assert sum(ref.startswith(f"{PULLS_PREFIX}closed/") for ref in refs) == 1
+
+
+async def test_requests_that_are_merged_at_once_through_three_nodes_all_land_once(tmp_path):
+    async with team(tmp_path, (A, B, C)) as t:
+        root = await t.tip()
+        numbers = [await t.propose(f"t{each}") for each in range(6)]
+        apis = [t.at(node, "carol") for node in (A, B, C)] * 2
+        await asyncio.gather(*(t.review(n, by=api) for n, api in zip(numbers, apis, strict=True)))
+        merges = (
+            api("PUT", f"pulls/{number}/merge", {"merge_method": "rebase"})
+            for number, api in zip(numbers, apis, strict=True)
+        )
+        landed = {answer.json["sha"] for answer in await asyncio.gather(*merges)}
+        compared = await t.rita.get(f"compare/{root}...main")
+        assert {each["sha"] for each in compared["commits"]} == landed
+        assert len(compared["files"]) == 6
