@@ -135,6 +135,7 @@ async def test_a_plain_restore_holds_a_new_cluster_back_or_warns_that_it_cannot(
         await shell.run(f"backup {backups}")
     if is_old:
         monkeypatch.setattr(Feature.TAKEOVERS, "level", 1000)
+        monkeypatch.setattr(Feature.RESTORE_RUNS, "level", 1000)
     async with site(tmp_path / "new") as new, terminal(new, capsys) as shell:
         printed = await shell.run(f"restore {backups} --json")
     assert json.loads(printed.out)["awaits_takeover"] is not is_old
