@@ -1,20 +1,19 @@
 """A restore succeeds under stricter settings, and can be continued on a cluster that is in use."""
 
 import random
-from contextlib import contextmanager
 from functools import partial
 from hashlib import sha256
-from unittest.mock import patch
 
 import pytest
 
 from node.backup.restore.rebuild import Rebuild
 from node.backup.restore.rights import Rights
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError
 from node.client.records import records
 from node.client.uploads import upload_all
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
+from tests.integration.backup.outages import outage_in
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process import runtime
 from tests.support.in_process.operated import operated
@@ -55,20 +54,6 @@ def upload(node, folder, content, **options):
     (folder / "large").write_bytes(content)
     files = {sha256(content).hexdigest(): folder / "large"}
     upload_all(node.url, APP, files, Recorder(), **options)
-
-
-@contextmanager
-def outage_in(owner, method, applies=lambda *_: True):
-    original = getattr(owner, method)
-
-    def fail(self, *arguments):
-        if applies(*arguments):
-            raise CommandError("it does not answer", Exit.UNAVAILABLE)
-        return original(self, *arguments)
-
-    with patch.object(owner, method, fail), pytest.raises(CommandError) as raised:
-        yield
-    assert raised.value.code is Exit.UNAVAILABLE
 
 
 def test_stricter_settings_spare_a_restore_and_nothing_else(saved, tmp_path, monkeypatch):

@@ -13,7 +13,7 @@ from node.client.restoration import record_takeover, restoration_at
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.protocol.features import Feature
-from tests.integration.backup.test_continued import outage_in
+from tests.integration.backup.outages import outage_in
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 
