@@ -6,23 +6,25 @@ branch.
     allow_force_pushes    ``force`` has the role ``write``, which also allows deletions
     enforce_admins        if false, ``push``, ``force`` and ``bypass`` also have the role ``admin``
 
-``status_checks.py`` translates ``required_status_checks``.
-Reviews, signatures and a linear history cannot be enforced, so they are refused.
+``status_checks.py`` translates ``required_status_checks``, and ``reviews.py`` translates
+``required_pull_request_reviews``, from which ``enforce_admins`` exempts nobody.
+Signatures and a linear history cannot be enforced, so they are refused.
 """
 
 from dataclasses import replace
 
-from msgspec import Struct, structs
+from msgspec import UNSET, Struct, UnsetType, structs
 from starlette.responses import Response
 
 from api.github import refs
-from api.github.repositories import owner_of
 from api.github.request import ApiRequest
-from api.github.settings import fixed, records, status_checks, teams
+from api.github.settings import fixed, people, records, reviews, status_checks
+from api.github.settings.people import People
+from api.github.settings.reviews import Reviews
 from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
 from node.access.protect import Rule
-from node.access.records import EVERY_WRITER, ROLES, Protection
+from node.access.records import EVERY_WRITER, Protection
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.workers.objects.shapes import Json, escaped
@@ -39,13 +41,13 @@ _UNCHECKED: Json = {
     "terraform": None,
     "reporters": EVERY_WRITER,
 }
+_UNREVIEWED: Json = {
+    "approvals": None,
+    "approvers": EVERY_WRITER,
+    "skip_review": (),
+    "github_flags": (),
+}
 _WRITERS = frozenset({"read", "write"})
-
-
-class _Restrictions(Struct, forbid_unknown_fields=True):
-    users: list[str] | None = None
-    teams: list[str] | None = None
-    apps: list[str] | None = None
 
 
 class _Contexts(Struct):
@@ -54,9 +56,10 @@ class _Contexts(Struct):
 
 class _Rule(Struct):
     required_status_checks: StatusChecks | None = None
-    required_pull_request_reviews: object = None
+    required_pull_request_reviews: Reviews | UnsetType | None = UNSET
+    """Null removes the approvals, as on GitHub. A client that omits the field keeps them."""
     enforce_admins: bool | None = None
-    restrictions: _Restrictions | None = None
+    restrictions: People | None = None
     allow_force_pushes: bool | None = None
     allow_deletions: bool | None = None
     lock_branch: bool | None = None
@@ -78,11 +81,6 @@ async def show(req: ApiRequest) -> Json | Response:
 
 async def update(req: ApiRequest) -> Json:
     asked = fixed.decode(req, _Rule, _FIXED)
-    if asked.required_pull_request_reviews is not None:
-        raise fixed.invalid(
-            "gitquorum does not support required_pull_request_reviews, "
-            "because it has no pull requests."
-        )
     if bool(asked.allow_force_pushes) != bool(asked.allow_deletions):
         raise fixed.invalid(
             "allow_force_pushes and allow_deletions must be equal, because one rule controls both."
@@ -97,7 +95,9 @@ async def update(req: ApiRequest) -> Json:
             )
 
     exempt = () if asked.enforce_admins else ("admin",)
-    pushers = ["write"] if asked.restrictions is None else await _listed(req, asked.restrictions)
+    pushers = ["write"]
+    if asked.restrictions is not None:
+        pushers = await people.names_of(req, asked.restrictions, "restrictions")
     push = [] if asked.lock_branch else pushers
     force = ["write"] if asked.allow_force_pushes else []
     fields: Json = {
@@ -113,8 +113,35 @@ async def update(req: ApiRequest) -> Json:
         }
         fields["terraform"] = status_checks.argument_of(req, checks)
         del fields["reporters"]  # this API cannot name them, so it must not reset them
+    if asked.required_pull_request_reviews is None:
+        fields |= _UNREVIEWED
+    elif asked.required_pull_request_reviews is not UNSET:
+        fields |= await reviews.fields_of(req, asked.required_pull_request_reviews, reviews.INITIAL)
+    before = _own_rule(req) or Protection()
     await records.edit(req, {"protect": {_ref(req): fields}})
-    return _shown(req, Protection(**fields))
+    return _shown(req, structs.replace(before, **fields))
+
+
+async def show_reviews(req: ApiRequest) -> object:
+    shown = _shown(req, _rule(req)).get("required_pull_request_reviews")
+    if shown is None:
+        raise records.not_found("Required pull request reviews not enabled")
+    return shown
+
+
+async def update_reviews(req: ApiRequest) -> object:
+    asked = req.decode_body(Reviews)
+    rule = _rule(req)
+    before = reviews.INITIAL if rule.approvals is None else rule
+    changed = await _change(req, rule, await reviews.fields_of(req, asked, before))
+    return _shown(req, changed)["required_pull_request_reviews"]
+
+
+async def delete_reviews(req: ApiRequest) -> None:
+    """Succeeds even if there are none, because Terraform sends this after every update."""
+    rule = _own_rule(req)
+    if rule and rule.approvals is not None:
+        await _change(req, rule, _UNREVIEWED)
 
 
 async def update_checks(req: ApiRequest) -> object:
@@ -195,20 +222,16 @@ async def part(name: str, req: ApiRequest) -> object:
     return shown[kind] if kind else shown
 
 
-async def _listed(req: ApiRequest, asked: _Restrictions) -> list[str]:
-    fixed.check({"restrictions.apps": asked.apps}, {})
-    users = [req.access_state.present_owner(name.lower()) for name in asked.users or ()]
-    if not all(map(req.access_state.user, users)):
-        raise fixed.invalid("Invalid users: each entry must be the name of an account.")
-    return sorted({*users, *await teams.groups_of(req, asked.teams or [])})
-
-
 def _ref(req: ApiRequest) -> str:
     return f"refs/heads/{req.parts['ref']}"
 
 
+def _own_rule(req: ApiRequest) -> Protection | None:
+    return req.settings(req.register).protect.get(_ref(req))
+
+
 def _rule(req: ApiRequest) -> Protection:
-    rule = req.settings(req.register).protect.get(_ref(req))
+    rule = _own_rule(req)
     if rule:
         return rule
     others = refs.rules_for(req, _ref(req))
@@ -241,7 +264,7 @@ def _forbids_force(req: ApiRequest) -> str:
 
 def _shown(req: ApiRequest, rule: Protection) -> Json:
     url = f"{req.api_url}/branches/{escaped(req.parts['ref'])}/protection"
-    names = sorted(set(map(req.access_state.present_owner, rule.push)).difference(ROLES))
+    names = people.present_names(req, rule.push)
     restricted = _WRITERS.isdisjoint(rule.push)
     forced = not _WRITERS.isdisjoint(rule.force) and not _forbids_force(req)
     flags = {**_FIXED, "allow_force_pushes": forced, "allow_deletions": forced}
@@ -253,12 +276,14 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
         shown["required_status_checks"] = status_checks.shown(
             req, f"{url}/required_status_checks", rule
         )
+    if rule.approvals is not None:
+        shown["required_pull_request_reviews"] = reviews.shown(
+            req, f"{url}/required_pull_request_reviews", rule
+        )
     if restricted:
         shown["restrictions"] = {
             "url": f"{url}/restrictions",
             **{f"{kind}_url": f"{url}/restrictions/{kind}" for kind in ("users", "teams", "apps")},
-            "users": [owner_of(req, name) for name in names if req.access_state.user(name)],
-            "teams": [teams.shown(req, team) for team in teams.granted(req, names)],
-            "apps": [],
+            **people.shown(req, names),
         }
     return shown

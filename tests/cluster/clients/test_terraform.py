@@ -35,6 +35,7 @@ variable "key" {}
 variable "changed" { default = false }
 variable "issues" { default = false }
 variable "reviews" { default = false }
+variable "code_owners" { default = false }
 
 provider "github" {
   base_url       = var.url
@@ -98,7 +99,15 @@ resource "github_branch_protection_v3" "main" {
   }
   dynamic "required_pull_request_reviews" {
     for_each = var.reviews ? [1] : []
-    content {}
+    content {
+      required_approving_review_count = 2
+      dismiss_stale_reviews           = true
+      require_code_owner_reviews      = var.code_owners
+      bypass_pull_request_allowances {
+        users = ["ada"]
+        teams = [github_team.platform.slug]
+      }
+    }
   }
 }
 """
@@ -254,10 +263,19 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert kind == "application/json"
     assert json.loads(body)["ref"] == "refs/heads/topic"
 
+    reviewed = rule_of(apply(changed=True, reviews=True))
+    assert reviewed == rule_of(second) | {
+        "approvals": 2,
+        "skip_review": [team, "ada"],
+        "github_flags": ["dismiss_stale_reviews"],
+    }
+    assert rule_of(apply(changed=True)) == rule_of(second)
+    second = records()
+
     # A refused rule changes nothing, and the next plan still shows the rule as missing.
     (folder / "graphql.tf").write_text(GRAPHQL_RULE)
-    said = tofu("apply", "-auto-approve", code=1, changed=True, reviews=True)
-    assert "does not support required_pull_request_reviews" in said
+    said = tofu("apply", "-auto-approve", code=1, changed=True, reviews=True, code_owners=True)
+    assert "has no code owners" in said
     assert "github_branch_protection.release" in said.partition("Error:")[2]
     assert records() == second
     assert "1 to add, 1 to change" in tofu(

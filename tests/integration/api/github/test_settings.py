@@ -33,6 +33,8 @@ pytestmark = pytest.mark.usefixtures("unpaced_queries")
 REPOSITORY = f"/api/v3/repos/{WEB}"
 TEAMS = "/api/v3/orgs/acme/teams"
 RULE = "branches/main/protection"
+MAIN = "refs/heads/main"
+REVIEWS = "required_pull_request_reviews"
 TERRAFORM = "application/vnd.github.stone-crop-preview+json"
 FROM_TERRAFORM = {
     "name": "web",
@@ -94,6 +96,7 @@ async def test_every_setting_can_be_changed_and_read_back(tmp_path, monkeypatch)
         await check_collaborators(ada, bob)
         await check_teams(here, root, ada, eve)
         await check_protection(here, ada, bob, eve)
+        await check_reviews(here, ada, bob)
         await ada.shows(
             "OrganizationFull",
             "PATCH",
@@ -147,7 +150,12 @@ async def check_refusals(here, ada):
         ("PUT", "collaborators/qa", None, "no such account", 404),
         ("GET", "collaborators?affiliation=some", None, "affiliation"),
         ("POST", TEAMS, {"name": "Web"}, "admin on the cluster", 403),
-        ("PUT", RULE, {"required_pull_request_reviews": {}}, "required_pull_request_reviews"),
+        (
+            "PUT",
+            RULE,
+            {"required_pull_request_reviews": {"require_code_owner_reviews": True}},
+            "no code owners",
+        ),
         (
             "PUT",
             RULE,
@@ -525,6 +533,58 @@ async def check_protection(here, ada, bob, eve):
         sha=(await ada.get("branches/main"))["commit"]["sha"],
     )
     assert (await bob.get("branches/data/protection"))["name"] == "data/protection"
+
+
+async def check_reviews(here, ada, bob):
+    path = f"{RULE}/{REVIEWS}"
+
+    def stored():
+        rule = msgspec.to_builtins(here.service.access.state.named(WEB).protect[MAIN])
+        return {field: rule[field] for field in rule.keys() - {"push", "force"}}
+
+    await ada.refuses("PATCH", path, {}, "no rule of its own", 404)
+    await ada("PUT", RULE, {REVIEWS: None})
+    await ada.refuses("GET", path, None, "not enabled", 404)
+    for asked, words in [
+        ({"dismissal_restrictions": {"users": ["bob"]}}, "omit dismissal_restrictions"),
+        ({"bypass_pull_request_allowances": {"apps": ["bot"]}}, "allowances.apps"),
+        ({"bypass_pull_request_allowances": {"users": ["nobody"]}}, "Invalid users"),
+        ({"required_approving_review_count": 11}, "<= 10"),
+        ({"required_reviewers": []}, "required_reviewers"),
+    ]:
+        await ada.refuses("PATCH", path, asked, words)
+    assert stored() == {}
+
+    asked = {"dismiss_stale_reviews": True, "dismissal_restrictions": {}}
+    body = {REVIEWS: asked, "enforce_admins": False, "required_status_checks": {"contexts": []}}
+    shown = (await ada.shows("ProtectedBranch", "PUT", RULE, body))[REVIEWS]
+    assert shown == await ada.shows("ProtectedBranchPullRequestReview", "GET", path)
+    assert shown["required_approving_review_count"] == 1
+    assert (shown["dismiss_stale_reviews"], shown["require_last_push_approval"]) == (True, False)
+    await ada.refuses("PUT", "contents/direct", file(), "only by a merge")
+
+    await here.edit({WEB: {"protect": {MAIN: {"approvers": ["qa"]}}}})
+    asked = {
+        "required_approving_review_count": 0,
+        "bypass_pull_request_allowances": {"users": ["Bob"]},
+    }
+    shown = await ada.shows("ProtectedBranchPullRequestReview", "PATCH", path, asked)
+    assert [each["login"] for each in shown["bypass_pull_request_allowances"]["users"]] == ["bob"]
+    await bob("PUT", "contents/direct", file())
+
+    await ada("DELETE", f"{RULE}/required_status_checks")
+    assert (await ada("PUT", RULE, {"restrictions": None})).json[REVIEWS] == shown
+    assert stored() == {
+        "approvals": 0,
+        "approvers": ("qa",),
+        "skip_review": ("bob",),
+        "github_flags": ("dismiss_stale_reviews",),
+    }
+    for removal in (("DELETE", path), ("PUT", RULE, {REVIEWS: None})):
+        await ada("PUT", RULE, {REVIEWS: {"required_approving_review_count": 2}})
+        assert stored().keys() - {"approvers"} == {"approvals"}
+        await ada(*removal)
+        assert stored() == {}
 
 
 async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_path):

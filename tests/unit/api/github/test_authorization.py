@@ -111,7 +111,11 @@ ROWS = (
             f"~/collaborators/{{account}} {RULE}"
         ),
     ),
-    (ADMINS, "DELETE", f"{RULE}/required_signatures {RULE}/required_pull_request_reviews"),
+    (ADMINS, "DELETE", f"{RULE}/required_signatures"),
+    *(
+        (ADMINS, method, f"{RULE}/required_pull_request_reviews")
+        for method in ("GET", "PATCH", "DELETE")
+    ),
     *((ANYBODY, method, "/orgs/{org}/teams") for method in ("GET", "POST")),
     *((ANYBODY, method, team) for team in TEAMS for method in ("GET", "PATCH", "DELETE")),
     *((ANYBODY, "GET", f"{team}/members {team}/repos") for team in TEAMS),
