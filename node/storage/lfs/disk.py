@@ -35,8 +35,8 @@ from node.protocol.model.lfs import LargeFile
 from node.storage.files import fsync
 from node.storage.lfs.incoming import DiskIncomingFile
 from node.storage.lfs.outgoing import DAMAGED, OutgoingFile
-from node.storage.lfs.small_files import SmallFile, write_together
 from node.storage.lfs.remains import copies_of
+from node.storage.lfs.small_files import SmallFile, write_together
 from node.storage.threads import Threads
 
 FOLDER = ".lfs"
