@@ -131,7 +131,7 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
-from node.service.lfs.usage import LfsUsage
+from node.service.metadata.lfs_usage import LfsUsage
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup

@@ -18,8 +18,9 @@ from starlette.types import ASGIApp
 from api.git.body import BodyRefused, ClientGone, RequestBody
 from api.github.imported import Imported, check_importer, imported_in_query
 from api.github.pushes import push_release, require_committed
+from api.github.repositories import user_of
 from api.github.request import ApiRequest
-from api.github.statuses import commit_of, user_of
+from api.github.statuses import commit_of
 from api.lfs.problems import lfs_problem, problem_of
 from api.problems import problem
 from api.web.releases import download_asset, visible_releases

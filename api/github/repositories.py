@@ -329,6 +329,10 @@ def summary(req: ApiRequest, register: Register) -> Json:
     }
 
 
+def user_of(req: ApiRequest, login: str) -> Json:
+    return github.user(_config(req), login)
+
+
 def _config(req: ApiRequest) -> Config:
     """Returns the configuration with this request's site URL, for the JSON builders that are shared
     with webhooks."""

@@ -8,11 +8,11 @@ from starlette.responses import Response
 
 from api.github import contents, repositories
 from api.github.pushes import require_committed
+from api.github.repositories import user_of
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
 from node.common.tasks import INLINE_MAX
-from node.hooks import github
 from node.ports.errors import RepositoryAbsent
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
@@ -105,10 +105,6 @@ async def commit_of(req: ApiRequest, word: str) -> str:
         if await _is_known_commit(req, rev.oid)
         else (await run_page(req, "archive", rev)).oid
     )
-
-
-def user_of(req: ApiRequest, login: str) -> Json:
-    return github.user(repositories._config(req), login)
 
 
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:

@@ -114,7 +114,7 @@ def only_fast_forward(pull: Pull) -> str:
     return (
         f"A rule requires statuses on the very commit that {pull.base} moves to, so only a "
         "fast-forward can land: rebase the branch, and use the method rebase. With "
-        "'gitquorum repo protect --approvals 0', the rule judges the request's head instead"
+        "the option --approvals 0, the rule judges the request's head instead"
     )
 
 

@@ -21,7 +21,7 @@ _VERDICTS: dict[str, Verdict] = {
     "COMMENT": "commented",
 }
 _NO_DRAFTS = (
-    "Validation Failed: gitquorum stores no pending reviews. Send the event APPROVE, "
+    "Validation Failed: A review cannot be pending. Send the event APPROVE, "
     "REQUEST_CHANGES or COMMENT together with the comments."
 )
 

@@ -1,8 +1,8 @@
 """GitHub's JSON for pull requests, reviews and comments."""
 
 from api.github import repositories
+from api.github.repositories import user_of
 from api.github.request import ApiRequest
-from api.github.statuses import user_of
 from node.access.actors import Actor
 from node.access.rules import Right, client_of
 from node.protocol.model.ids import number_of

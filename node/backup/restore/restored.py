@@ -18,7 +18,7 @@ from node.backup.source import Source
 from node.catalog.repositories import Event
 from node.client.copies import all_copies
 from node.client.disk_map import DiskMap
-from node.protocol.model.ids import RepoId
+from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.service.repositories.snapshot_reports import Copy
 
@@ -69,7 +69,7 @@ class RestoredRepositories:
         found: dict[RepoId, Renamed] = {}
         for each in candidates:
             digest = each.creation.restored_from
-            key = keys.get(digest)
+            key = keys.get(Digest(digest))
             origin = (key, backup.key_of(key)) if key else self._in_another(backup, digest)
             if origin is None:
                 continue

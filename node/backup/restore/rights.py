@@ -155,7 +155,7 @@ class Rights:
     def _follow_copies(self) -> dict[str, str]:
         """Gives the saved records the names that their repositories have now, and returns those.
         A record whose name one of these repositories has taken gets none."""
-        names = {each.name: "" for each in self._copies.values()}
+        names: dict[str, str] = {each.name: "" for each in self._copies.values()}
         names |= {name: each.name for name, each in self._copies.items()}
         self._saved = _with_keys(self._saved, names)
         self._ids = _with_keys(self._ids, names)

@@ -37,7 +37,7 @@ class Adopter(Protocol):
 
 class Usage(Protocol):
     """Tells the files of Git LFS from release assets.
-    ``service/lfs/usage.py`` implements this protocol."""
+    ``service/metadata/lfs_usage.py`` implements this protocol."""
 
     async def keeps_files_here(self, register: Register) -> bool: ...
 

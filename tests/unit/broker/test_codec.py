@@ -378,7 +378,7 @@ def test_unknown_and_missing_fields_are_refused() -> None:
         b"{}",
         b"[]",
         b'{"repository":"../../etc/passwd"}',
-        b'{"repository":"a/' + b"b" * 100 + b'"}',
+        b'{"repository":"a/' + b"b" * 101 + b'"}',
         b'{"repository":"\xff"}',
         b'{"repository":' + b"[" * 5_000 + b"]" * 5_000 + b"}",
     ],
