@@ -48,4 +48,7 @@ def _shown(rule: Rule) -> ProtectionRule:
         strict=protection.strict,
         bypass=list(protection.bypass),
         reporters=list(protection.reporters),
+        approvals=protection.approvals,
+        approvers=list(protection.approvers),
+        skip_review=list(protection.skip_review),
     )

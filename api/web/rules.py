@@ -12,7 +12,6 @@ from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import (
     CREDENTIAL_PREFIX,
-    NAME_LISTS,
     Protection,
     Record,
     RepositoryRecord,
@@ -22,6 +21,8 @@ from node.access.removals import Json, added_to
 from node.access.reporters import why_unknown
 from node.common.text.access_records import ANY_REPORTER
 
+_LISTS = ("push", "force", "bypass", "reporters")
+"""The lists that the form can change. It keeps a rule's approvals as they are."""
 _LABELS = {"reporters": "Whose statuses count"}
 
 
@@ -61,7 +62,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
 
 def _rule_in(fields: Fields) -> dict[str, Any]:
     """Returns the settings that are filled in."""
-    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
+    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in _LISTS}
     rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
     rule["strict"] = fields.get("strict") == "yes"
     return {field: value for field, value in rule.items() if value}
@@ -70,7 +71,7 @@ def _rule_in(fields: Fields) -> dict[str, Any]:
 def _described(rule: Json, present: Protection) -> str:
     said = [
         f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(rule[how])}."
-        for how in NAME_LISTS
+        for how in _LISTS
         if rule.get(how)
     ]
     if rule.keys() & {"statuses", "strict"}:

@@ -70,7 +70,7 @@ CONTEXTS_MAX = 100
 CONTEXT_LENGTH_MAX = 255
 APPROVALS_MAX = 10
 
-NAME_LISTS = ("push", "force", "bypass", "reporters")
+NAME_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
 """The fields of a protection rule that list roles, accounts and groups."""
 
 EVERY_WRITER = ("write",)
@@ -172,8 +172,8 @@ class Protection(_Strict, frozen=True):
 
     @property
     def names(self) -> set[str]:
-        """The roles that the rule lets push, force or bypass, and all accounts and groups that it
-        lists."""
+        """The roles that the rule lets push, force, bypass or skip review, and all accounts and
+        groups that it lists."""
         reporters = (
             each
             for each in self.reporters
@@ -603,8 +603,14 @@ def _check_rules(rules: Mapping[str, Protection], holder: str) -> None:
             f"{holder} can protect at most {RULES_MAX} patterns: use prefixes, "
             "such as refs/heads/release/*"
         )
-    for pattern in rules:
+    for pattern, rule in rules.items():
         _check_pattern(pattern)
+        is_for_branches = pattern == "HEAD" or pattern.startswith("refs/heads/")
+        if rule.approvals is not None and not is_for_branches:
+            raise ValueError(
+                f"the rule for {pattern} cannot require approvals, because pull requests move only "
+                "branches: use HEAD, or a pattern below refs/heads/"
+            )
 
 
 def _check_pattern(pattern: str) -> None:

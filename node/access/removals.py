@@ -24,6 +24,8 @@ _ACTIONS = {
     "force": "force-push or delete",
     "bypass": "bypass the statuses of",
     "reporters": "report statuses for",
+    "approvers": "approve pull requests into",
+    "skip_review": "skip the review of",
 }
 _ROLES = {"read": "every writer", "write": "every writer", "admin": "every admin"}
 _CREDENTIALS = {"tokens": "token", "keys": "key", "jobs": "CI job"}
@@ -124,16 +126,30 @@ def _of_rule(pattern: str, before: Json, after: Json | None) -> Iterator[Removal
         yield Removal(f"stop requiring the status {context} for {refs}")
     if old["strict"] and not new["strict"]:
         yield Removal(f"stop requiring that a new commit of {refs} contains the current one")
+    yield from _of_approvals(refs, old["approvals"], new["approvals"])
     if after is None:
         return
 
-    checks_commits = all(each["statuses"] or each["strict"] for each in (old, new))
-    for field in _ACTIONS if checks_commits else ("push", "force"):
+    fields = ["push", "force"]
+    if all(each["statuses"] or each["strict"] for each in (old, new)):
+        fields += ["bypass", "reporters"]
+    if all(each["approvals"] is not None for each in (old, new)):
+        fields += ["approvers", "skip_review"]
+    for field in fields:
         action = f"{_ACTIONS[field]} {refs}"
         for who in _not_covered(old[field], new[field]):
             yield Removal(f"no longer let {who} {action}", needs_consent=False)
         for who in _not_covered(new[field], old[field]):
             yield Removal(f"let {who} {action}")
+
+
+def _of_approvals(refs: str, old: int | None, new: int | None) -> Iterator[Removal]:
+    if old is None:
+        return
+    if new is None:
+        yield Removal(f"stop requiring pull requests for {refs} (approvals: {old})")
+    elif new < old:
+        yield Removal(f"lower the required approvals for {refs} from {old} to {new}")
 
 
 def _not_covered(names: Sequence[str], others: Sequence[str]) -> list[str]:

@@ -261,6 +261,9 @@ _RULE = {
     "strict": False,
     "bypass": [],
     "reporters": ["write"],
+    "approvals": 1,
+    "approvers": ["write"],
+    "skip_review": [],
 }
 
 
@@ -286,6 +289,15 @@ class ProtectionRule(TypedDict):
             list[str], "Whose statuses count. token:NAME is a token or CI job of the repository."
         ]
     ]
+    approvals: NotRequired[
+        Annotated[
+            int | None,
+            "How many approvals a pull request needs. Unless it is null, the branches move only "
+            "by a merge, and statuses and strict apply to the request's head.",
+        ]
+    ]
+    approvers: NotRequired[Annotated[list[str], "Whose approvals count."]]
+    skip_review: NotRequired[Annotated[list[str], "Who is exempt from approvals."]]
 
 
 @example({"repo_id": "alice/project", "rules": [_RULE]})

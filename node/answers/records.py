@@ -43,6 +43,10 @@ class ShownRule(TypedDict, total=False):
     bypass: list[str]
     terraform: str
     reporters: list[str]
+    approvals: int
+    approvers: list[str]
+    skip_review: list[str]
+    github_flags: list[str]
 
 
 class ShownDeletion(TypedDict, total=False):

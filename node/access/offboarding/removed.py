@@ -16,6 +16,7 @@ from node.access.state import AccessState
 from node.access.terms import Term
 
 _TOMBSTONE = Removed()
+_EXEMPTIONS = ("bypass", "skip_review")
 
 
 def is_removed(access: AccessState, name: str) -> bool:
@@ -48,8 +49,8 @@ def cleanups(access: AccessState, name: str, after: str = "") -> Iterator[tuple[
     removes the references.
 
     A reference stays while it explains why a person must step in, so that ``doctor`` can report
-    that: the role of the last admin, and the last name in a rule's ``push``, ``force`` or
-    ``reporters``.
+    that: the role of the last admin, and the last name in a rule's ``push``, ``force``,
+    ``reporters`` or ``approvers``.
     """
     remaining = Remaining(access)
     for other, _ in groupby(
@@ -73,6 +74,6 @@ def cleanups(access: AccessState, name: str, after: str = "") -> Iterator[tuple[
         for pattern, rule in protect_of(record).items():
             for action in NAME_LISTS:
                 left = [each for each in getattr(rule, action) if each != name]
-                if name in getattr(rule, action) and (left or action == "bypass"):
+                if name in getattr(rule, action) and (left or action in _EXEMPTIONS):
                     fields.setdefault("protect", {}).setdefault(pattern, {})[action] = left
         yield other, fields

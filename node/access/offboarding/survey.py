@@ -5,7 +5,7 @@ positions, and can resume after any of them. The caller can therefore stop or pa
 effects of a position may be empty.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
 from heapq import merge
@@ -51,7 +51,7 @@ Section = Iterator[tuple[str, list[Effect]]]
 _Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
 """The lists of names in rules, by record, pattern and action."""
 
-_VERBS = {"reporters": "report statuses"}
+_VERBS = {"reporters": "report statuses", "approvers": "approve", "skip_review": "skip review"}
 
 _CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
     Token: ("token", "tokens", "token"),
@@ -424,7 +424,13 @@ class Survey:
             verbs = " and ".join(_VERBS.get(field, field) for field in fields)
             text = f"the right to {verbs} in the rule for {pattern} of {record}"
             yield Effect("stops", "rule", record, pattern, text)
-        if self._is_last_reporter(rule):
+        if rule.approvals and self._is_last_among(rule.approvers):
+            text = (
+                f"nobody's approvals count for {pattern} in {record}; "
+                "name another with gitquorum repo protect --approver"
+            )
+            yield Effect("unusable", "rule", record, pattern, text)
+        if rule.statuses and not rule.credentials and self._is_last_among(rule.reporters):
             text = (
                 f"nobody's statuses count for {pattern} in {record}; "
                 "name another with gitquorum repo protect --reporter"
@@ -443,13 +449,14 @@ class Survey:
             return False
         return not self._remaining.has_pusher(record, [*lists.values()])
 
-    def _is_last_reporter(self, rule: Protection) -> bool:
-        if not rule.statuses or rule.credentials or not set(ROLES).isdisjoint(rule.reporters):
+    def _is_last_among(self, names: Sequence[str]) -> bool:
+        """Whether the departure leaves no account in this list of a rule."""
+        if not set(ROLES).isdisjoint(names):
             return False
         involved = not {*self.names, *self._groups}.isdisjoint(
-            map(self.access.present_owner, rule.reporters)
+            map(self.access.present_owner, names)
         )
-        return involved and not any(map(self._remaining.has_account, rule.reporters))
+        return involved and not any(map(self._remaining.has_account, names))
 
     def _without_pusher(
         self, record: str, pattern: str, verb: str, lists: _Lists

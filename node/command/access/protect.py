@@ -19,6 +19,16 @@ from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record, repository_key
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
+from node.command.access.approvals import (
+    NO_APPROVALS,
+    Approvals,
+    Approvers,
+    NoApprovals,
+    NoSkipReview,
+    SkipReview,
+    required_approvals,
+    review_patch,
+)
 from node.command.options import Confirm, NodeUrl, never_ask
 from node.command.output import Output, table
 from node.command.previews import review
@@ -77,8 +87,8 @@ def protect(
         typer.Option(
             "--strict/--no-strict",
             help=(
-                "For a rule with statuses: also require that the new commit contains the current "
-                "one, and forbid deletion."
+                "For a rule with statuses or approvals: also require that the new commit, or the "
+                "pull request's head, contains the current commit, and forbid deletion."
             ),
         ),
     ] = None,
@@ -89,7 +99,7 @@ def protect(
         ),
     ] = None,
     no_bypass: Annotated[
-        bool, typer.Option("--no-bypass", help="Remove all exemptions from the rule.")
+        bool, typer.Option("--no-bypass", help="Remove all exemptions from the statuses.")
     ] = False,
     reporter: Annotated[
         list[str] | None,
@@ -105,6 +115,11 @@ def protect(
     no_status: Annotated[
         bool, typer.Option("--no-status", help="Remove all required statuses from the rule.")
     ] = False,
+    approvals: Approvals = None,
+    approver: Approvers = None,
+    skip_review: SkipReview = None,
+    no_skip_review: NoSkipReview = False,
+    no_approvals: NoApprovals = False,
     add: Annotated[
         bool,
         typer.Option(
@@ -114,8 +129,8 @@ def protect(
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
     confirm: Confirm = never_ask,
 ) -> None:
-    """Restrict who may push to a branch, and require statuses. A push must satisfy every rule that
-    matches the branch.
+    """Restrict who may push to a branch, and require statuses or approvals. A push must satisfy every
+    rule that matches the branch.
 
     When you change an existing rule, the settings that you omit stay as they are. A list that you
     give replaces the present one, unless you use --add."""
@@ -127,12 +142,16 @@ def protect(
         raise CommandError(
             "--no-status cannot be used with --status, --strict, --bypass or --reporter", Exit.USAGE
         )
-    if add and not (push or force or status or bypass or reporter):
+    if add and not (push or force or status or bypass or reporter or approver or skip_review):
         raise CommandError(
-            "--add needs --status, --push, --force, --bypass or --reporter", Exit.USAGE
+            "--add needs --status, --push, --force, --bypass, --reporter, --approver or "
+            "--skip-review",
+            Exit.USAGE,
         )
 
-    rule: Patch = {}
+    rule = review_patch(
+        approvals, approver, skip_review, no_skip_review=no_skip_review, no_approvals=no_approvals
+    )
     if push:
         rule["push"] = list(push)
     if force:
@@ -150,7 +169,8 @@ def protect(
 
     if off and rule:
         raise CommandError(
-            "--off cannot be used with --push, --force or any option about statuses", Exit.USAGE
+            "--off cannot be used with --push, --force or any option about statuses or approvals",
+            Exit.USAGE,
         )
     if pattern is not None:
         _change(
@@ -183,16 +203,8 @@ def _change(
         return added_to(present, rule) if rule and present is not None else rule
 
     def patch_of(found: ShownRecord) -> Patch:
-        if rule == _NO_STATUSES and refs not in _own(key, found):
-            raise CommandError(f"{name} has no rule for {refs}; see: {see}", Exit.NOT_FOUND)
-        if (
-            rule
-            and rule.keys() & _NO_STATUSES.keys()
-            and "statuses" not in {*_own(key, found).get(refs, {}), *rule}
-        ):
-            raise CommandError(
-                f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE
-            )
+        if rule:
+            _check_settings(name, refs, _own(key, found).get(refs), rule)
         if "/" in key:  # the node refuses any token in an owner's rule
             before = _own(key, found).get(refs, {}).get("reporters", ())
             reason = why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {}))
@@ -218,8 +230,13 @@ def _change(
     if add:
         rule = extended(found)
         _warn_of_open_lists(rule or {}, output)
+    old = own.get(refs, {})
+    if rule and "approvals" in rule and "skip_review" in old and "skip_review" not in rule:
+        output.warning(
+            f"the rule still exempts {', '.join(old['skip_review'])} from review; "
+            "to end that, add --no-skip-review"
+        )
     if rule and rule.get("statuses"):
-        old = own.get(refs, {})
         if "bypass" in old and "bypass" not in rule:
             output.warning(
                 f"the rule still exempts {', '.join(old['bypass'])}; to end that, add --no-bypass"
@@ -239,8 +256,30 @@ def _change(
     output.result({kind: key, "protect": {refs: rule}, **done})
 
 
+def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patch) -> None:
+    """Refuses a patch with a setting that would have no effect in the rule."""
+    only_removes = patch in (_NO_STATUSES, NO_APPROVALS, _NO_STATUSES | NO_APPROVALS)
+    if only_removes and present is None:
+        raise CommandError(
+            f"{name} has no rule for {refs}; see: gitquorum repo protect {name}", Exit.NOT_FOUND
+        )
+    rule = {**(present or {}), **patch}
+    if patch.keys() & NO_APPROVALS.keys() and "approvals" not in rule:
+        raise CommandError(
+            f"the rule for {refs} requires no pull request: add --approvals N", Exit.USAGE
+        )
+    needing_statuses = patch.keys() & _NO_STATUSES.keys()
+    if "approvals" in rule or (present or {}).get("strict"):
+        needing_statuses -= {"strict"}
+    if needing_statuses and "statuses" not in rule:
+        raise CommandError(
+            f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE
+        )
+
+
 def _warn_of_open_lists(rule: Patch, output: Output) -> None:
-    for field, option in (("push", "--push"), ("reporters", "--reporter")):
+    options = {"push": "--push", "reporters": "--reporter", "approvers": "--approver"}
+    for field, option in options.items():
         if "write" in (rule.get(field) or ()):
             output.warning(f"{option} still includes every writer; to restrict it, omit --add")
 
@@ -283,6 +322,9 @@ def _show(url: str, name: str, key: str, output: Output) -> None:
     required = list(map(_required, rules.values()))
     if any(required):
         columns["required statuses"] = required
+    approvals = list(map(required_approvals, rules.values()))
+    if any(approvals):
+        columns["required approvals"] = approvals
     if inherited:
         columns["inherited from"] = [""] * len(own) + [each["owner"] or "" for each in inherited]
     rows = list(zip(*columns.values(), strict=True))

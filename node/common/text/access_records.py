@@ -6,6 +6,7 @@ from typing import Any, cast
 
 from node.access.changes import SettingChange
 from node.access.hooks import RETRY_PREFIX
+from node.access.records import NAME_LISTS
 from node.access.ssh_keys import fingerprint_of_line
 from node.answers import access as answers
 from node.answers.records import ShownKey, ShownToken
@@ -14,7 +15,8 @@ from node.common.text.printable import printable
 ANY_REPORTER = "every writer's reports count"
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
-_RULE_FIELDS = frozenset(("push", "force", "statuses", "strict", "bypass", "reporters"))
+_RULE_FIELDS = frozenset((*NAME_LISTS, "statuses", "strict", "approvals", "github_flags"))
+_PERMISSIONS = ("push", "force", "bypass", "skip_review")
 
 
 def words(before: Mapping[str, Any] | None, after: Mapping[str, Any] | None) -> Iterator[str]:
@@ -114,8 +116,7 @@ def _text(value: Any) -> str:
         case list() | tuple():
             return " ".join(map(_text, value))
         case dict() if not value or value.keys() & _RULE_FIELDS:
-            joints = {what: " " if what in ("statuses", "terraform") else " by " for what in value}
-            joints["reporters"] = " "
+            joints = {what: " by " if what in _PERMISSIONS else " " for what in value}
             said = (
                 what if each is True else f"{what}{joints[what]}{_text(each)}"
                 for what, each in value.items()

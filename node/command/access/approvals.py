@@ -1,0 +1,88 @@
+"""The options of ``gitquorum repo protect`` that require pull requests."""
+
+from typing import Annotated
+
+import typer
+
+from node.access.records import APPROVALS_MAX, EVERY_WRITER
+from node.answers.access import ProtectionRule
+from node.answers.records import ShownRule
+from node.client.errors import CommandError, Exit
+from node.client.records import Patch
+
+Approvals = Annotated[
+    int | None,
+    typer.Option(
+        help=(
+            "Let the branches move only by the merge of a pull request with this many approvals. "
+            "Required statuses then apply to the request's head."
+        ),
+        metavar="N",
+        min=0,
+        max=APPROVALS_MAX,
+    ),
+]
+Approvers = Annotated[
+    list[str] | None,
+    typer.Option(
+        help=(
+            "Whose approvals count: a group, an account or admin. The value write lets every "
+            "writer's approvals count, and is the default for a new rule. Repeatable."
+        ),
+        metavar="NAME",
+    ),
+]
+SkipReview = Annotated[
+    list[str] | None,
+    typer.Option(help="Who may push or merge without approvals. Repeatable.", metavar="NAME"),
+]
+NoSkipReview = Annotated[
+    bool, typer.Option("--no-skip-review", help="Remove all exemptions from review.")
+]
+NoApprovals = Annotated[
+    bool, typer.Option("--no-approvals", help="Stop requiring pull requests, and keep the rest.")
+]
+
+NO_APPROVALS = dict.fromkeys(("approvals", "approvers", "skip_review", "github_flags"))
+
+
+def review_patch(
+    approvals: int | None,
+    approvers: list[str] | None,
+    skip_review: list[str] | None,
+    *,
+    no_skip_review: bool,
+    no_approvals: bool,
+) -> Patch:
+    """Returns the fields of the rule that the options change."""
+    if skip_review and no_skip_review:
+        raise CommandError("--skip-review cannot be used with --no-skip-review", Exit.USAGE)
+    if no_approvals and (approvals is not None or approvers or skip_review):
+        raise CommandError(
+            "--no-approvals cannot be used with --approvals, --approver or --skip-review",
+            Exit.USAGE,
+        )
+    if no_approvals:
+        return dict(NO_APPROVALS)
+
+    patch: Patch = {}
+    if approvals is not None:
+        patch["approvals"] = approvals
+    if approvers:
+        patch["approvers"] = list(dict.fromkeys(approvers))
+    if skip_review or no_skip_review:
+        patch["skip_review"] = list(dict.fromkeys(skip_review or ())) or None
+    return patch
+
+
+def required_approvals(rule: ShownRule | ProtectionRule) -> str:
+    """Returns a rule's cell in the table of rules."""
+    if rule.get("approvals") is None:
+        return ""
+    notes = [str(rule["approvals"])]
+    approvers = tuple(rule.get("approvers", EVERY_WRITER))
+    if approvers != EVERY_WRITER:
+        notes.append(f"from: {', '.join(approvers) or 'nobody'}")
+    if exempt := rule.get("skip_review"):
+        notes.append(f"skip review: {', '.join(exempt)}")
+    return "; ".join(notes)
