@@ -43,7 +43,7 @@ _KEPT_FOR_REVIEW = (
 )
 _BEGINS_REVIEWED = (
     "it moves only by a merge, so it can be created only at the tip of a default branch that "
-    "needs the same approvals"
+    "needs the same approvals, or by someone whom 'gitquorum repo protect --skip-review' exempts"
 )
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 _NOT_RESTORING = (
@@ -228,7 +228,10 @@ class _Rules:
             for rule in reviewing
             if not is_among(rule.protection.skip_review)
         ]
-        self._rules_of_head = covering(access, repository, head, refs, head) if reviewing else []
+        # A repository's admin could add a rule to an unreviewed branch, so an owner trusts only its
+        # own rules.
+        of_head = covering(access, repository, head, refs, head) if reviewing else []
+        self._rules_of_head = [rule for rule in of_head if rule.owner or not self._owner]
 
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
@@ -258,12 +261,13 @@ class _Rules:
 
         for update in updates:
             ref = update.ref
-            hidden = self._hidden(update)
-            why = push(ref) or self._unreviewed(update)
+            # An admin who could change the rules may hide refs, so restores and imports work.
+            hidden = [] if self._may_lift else self._hidden(update)
+            why = push(ref) or self._unreviewed(update) or self._hides_reviewed(update)
             for each in hidden:
-                barred = push(each) or self._refuses_hiding(ref, each) or self._reviewed(each)
+                barred = push(each) or self._refuses_hiding(ref, each)
                 if barred and not why:
-                    why = f"its name would hide {each}, which is {barred}"
+                    why = _hides(each, barred)
             if not why and update.old != ZERO_OID:
                 strict_refusal = self._undeletable if update.deletes else self._strict
                 rewound = self._force(ref) or strict_refusal(ref)
@@ -308,12 +312,20 @@ class _Rules:
             each.approvals is not None
             and each.approvals >= (rule.approvals or 0)
             and rule.approvers in (EVERY_WRITER, each.approvers)
+            and set(each.skip_review) <= set(rule.skip_review)
             for each in rules
         )
 
-    def _reviewed(self, ref: RefName) -> str:
-        rule = next((rule for matches, rule in self._reviewing if matches(ref)), None)
-        return f"{rule.protected}: {_MERGES_ONLY}" if rule else ""
+    def _hides_reviewed(self, update: RefUpdate) -> str:
+        """An exemption from review must be explicit, so this binds admins too, except in the push
+        that creates the first branches."""
+        if not self._reviewing or (self._may_lift and not has_branches(self._refs)):
+            return ""
+        for hidden in self._hidden(update):
+            for matches, rule in self._reviewing:
+                if matches(hidden):
+                    return _hides(hidden, f"{rule.protected}: {_MERGES_ONLY}")
+        return ""
 
     def _refuses_hiding(self, ref: RefName, hidden: RefName) -> str:
         """Hiding a tag replaces it, and a name such as ``origin/main`` can rewind a branch in every
@@ -327,13 +339,12 @@ class _Rules:
 
     def _hidden(self, update: RefUpdate) -> list[RefName]:
         """Returns the refs whose short name the update would shadow, which counts as moving them.
-        An admin who could change the rules is exempt, so restores and imports work.
 
         Release scripts often name a tag after a branch. Anyone may do that if the tag points to the
         branch's tip. A name such as ``origin/main`` has no such use, and would keep clones from
         seeing the branch's later commits.
         """
-        if update.deletes or self._may_lift:
+        if update.deletes:
             return []
         existing = (name for name in namesakes(update.ref, self._head) if name in self._refs)
         target = update.peeled or update.new
@@ -425,6 +436,10 @@ def _shadow_of(pattern: str) -> str:
     """
     namespace, _, short = pattern.removeprefix("refs/").partition("/")
     return f"refs/{short}" if namespace in ("heads", "tags") and "/" in short else ""
+
+
+def _hides(ref: RefName, refusal: str) -> str:
+    return f"its name would hide {ref}, which is {refusal}"
 
 
 def _needs(how: str, names: Sequence[str], who: Who) -> str:

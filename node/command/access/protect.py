@@ -129,8 +129,8 @@ def protect(
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
     confirm: Confirm = never_ask,
 ) -> None:
-    """Restrict who may push to a branch, and require statuses or approvals. A push must satisfy every
-    rule that matches the branch.
+    """Restrict who may push to a branch, and require statuses or approvals. A push must satisfy
+    every rule that matches the branch.
 
     When you change an existing rule, the settings that you omit stay as they are. A list that you
     give replaces the present one, unless you use --add."""
