@@ -217,7 +217,9 @@ class Merges:
             source_bytes=len(pack),
         )
         merged = move.ref if move.is_merge else None
-        outcome = await self._pushes.push_pull(request, caller.by, merged, move.recheck)
+        outcome = await self._pushes.push_pull(
+            request, caller.by, merged, register.head, move.recheck
+        )
         if outcome.kind is OutcomeKind.COMMITTED:
             prepared.remember()
         if outcome.kind is not OutcomeKind.REJECTED:
@@ -230,9 +232,10 @@ class Merges:
 
 
 def _has_lost_a_race(outcome: Outcome) -> bool:
-    """The reason for a hidden ref has no code. Another ref's refusal would name only that ref."""
-    codes = {ref: outcome.code_of(ref) for ref, _ in outcome.rejections}
-    return any(code in _STALE or (code is None and is_metadata(ref)) for ref, code in codes.items())
+    """The reason for a stale hidden ref has no code. A quota refuses the branch too."""
+    refs = [ref for ref, _ in outcome.rejections]
+    is_stale = any(outcome.code_of(ref) in _STALE for ref in refs)
+    return is_stale or (bool(refs) and all(map(is_metadata, refs)))
 
 
 def _check_head(pull: Pull, expected: str | None) -> None:

@@ -113,11 +113,13 @@ class ClientPushes:
         request: PushRequest,
         by: Credential,
         merged: RefName | None,
+        head: RefName,
         recheck: Callable[[Who], None],
     ) -> Outcome:
         who = await self._access.require(by, Right.WRITE, request.name.key)
         pusher = PullPusher(self._access, self._protector, request, by, who)
         pusher.merged = merged
+        pusher.head = head
         pusher.recheck = recheck
         return await self._pushes.run(request, pusher)
 
@@ -186,8 +188,21 @@ class PullPusher(ReleasePusher):
     respect."""
 
     obeys_quotas = True
+    head: RefName
+    """The default branch with which the request was judged. It decides which rules apply."""
     recheck: Callable[[Who], None]
     """Raises if the rights of now no longer allow the merge."""
+
+    async def protect(
+        self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
+    ) -> ProtectionVerdict:
+        """The branch that is only compared is not pushed to, so its rules do not apply."""
+        moving = [update for update in updates if update.old != update.new]
+        verdict = await super().protect(moving, quarantine, revalidation)
+        if verdict.head in (None, self.head):
+            return verdict
+        refusals = {update.ref: Reason.HEAD_MOVED.sentence() for update in moving}
+        return ProtectionVerdict(Refusals(refusals), verdict.grounds, verdict.head)
 
     async def admit(self) -> None:
         await super().admit()
