@@ -6,9 +6,12 @@ import typer
 
 from node.access.records import APPROVALS_MAX, EVERY_WRITER
 from node.answers.access import ProtectionRule
+from node.answers.nodes import Health
 from node.answers.records import ShownRule
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch
+from node.client.rest import get
+from node.protocol.features import Feature
 
 Approvals = Annotated[
     int | None,
@@ -73,6 +76,14 @@ def review_patch(
     if skip_review or no_skip_review:
         patch["skip_review"] = list(dict.fromkeys(skip_review or ())) or None
     return patch
+
+
+def check_level(url: str) -> None:
+    """A node of an earlier release would only report an unknown field.
+    Nodes show their level only to cluster admins."""
+    level = get(url, "/health").body_as(Health).get("level")
+    if level and (refusal := Feature.PULL_REQUESTS.refusal("requiring pull requests", level)):
+        raise CommandError(refusal, Exit.USAGE)
 
 
 def required_approvals(rule: ShownRule | ProtectionRule) -> str:

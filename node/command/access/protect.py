@@ -26,6 +26,7 @@ from node.command.access.approvals import (
     NoApprovals,
     NoSkipReview,
     SkipReview,
+    check_level,
     required_approvals,
     review_patch,
 )
@@ -173,6 +174,8 @@ def protect(
             Exit.USAGE,
         )
     if pattern is not None:
+        if approvals is not None:
+            check_level(url)
         _change(
             url, name, key, full_pattern(pattern), None if off else rule, output, confirm, add=add
         )

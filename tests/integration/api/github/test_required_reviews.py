@@ -8,8 +8,9 @@ import json
 import pytest
 
 from node.access.protect import refused
-from node.access.records import RecordRefused, check_level, decode
+from node.access.records import Protection, RecordRefused, check_level, decode
 from node.access.rules import identify
+from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Ref
@@ -77,7 +78,7 @@ async def test_no_route_moves_the_branch(tmp_path):
             ("POST", f"/repos/{WEB}/restore-ref", undo, 409),
             ("PATCH", f"/repos/{WEB}", {"head": "refs/heads/topic"}, 422),
             ("PATCH", f"/api/v3/repos/{WEB}", {"default_branch": "topic"}, 422),
-            ("POST", "releases", {"tag_name": "main", "target_commitish": "topic"}, 403),
+            ("POST", "releases", {"tag_name": "main", "target_commitish": "topic"}, 422),
             ("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422),
             ("POST", "git/refs", {"ref": "refs/tags/origin/main", "sha": first}, 422),
             ("POST", "git/refs", {"ref": "refs/heads/origin/release/9", "sha": second}, 422),
@@ -96,6 +97,10 @@ async def test_no_route_moves_the_branch(tmp_path):
         merged = (await bob("PUT", f"{request}/merge", {})).json["sha"]
         assert (await ada.get("branches/main"))["commit"]["sha"] == merged
 
+        await bob("PUT", "contents/b", file(branch="topic"))
+        backwards = await opened(bob, head="main", base="topic")
+        assert BY_MERGE in await refusal(bob, "PUT", f"{backwards}/update-branch", {})
+
 
 async def test_a_repository_cannot_be_replaced_under_its_owners_rule(tmp_path):
     async with site(tmp_path) as here:
@@ -107,7 +112,7 @@ async def test_a_repository_cannot_be_replaced_under_its_owners_rule(tmp_path):
 
         await carol(*create, {"name": "new", "auto_init": True})
         assert BY_MERGE in await refusal(carol, "PUT", "/api/v3/repos/acme/new/contents/b", file())
-        await carol("POST", f"/repos/{WEB}/rename", {"repo_id": "acme/old"}, 403)
+        await carol("POST", f"/repos/{WEB}/rename", {"to": "acme/old"}, 403)
         fork = {"organization": "acme", "name": "fork"}
         said = await refusal(carol, "POST", "/api/v3/repos/carol/web/forks", fork, 403)
         assert "only its admins" in said
@@ -115,7 +120,7 @@ async def test_a_repository_cannot_be_replaced_under_its_owners_rule(tmp_path):
         await carol("DELETE", f"/repos/{WEB}")
         assert "used before" in await refusal(carol, *create, {"name": "web"}, 403)
         for name in ("acme/new", "carol/web"):
-            await carol("POST", f"/repos/{name}/rename", {"repo_id": WEB}, 403)
+            await carol("POST", f"/repos/{name}/rename", {"to": WEB}, 403)
 
 
 async def test_a_merge_is_judged_again_if_its_base_has_become_the_default(tmp_path, monkeypatch):
@@ -158,7 +163,7 @@ def test_approvals_need_branches_and_level_8():
     def record(pattern):
         return decode(WEB, json.dumps({"protect": {pattern: {"approvals": 0}}}).encode())
 
-    for pattern in ("refs/*", "refs/tags/v*"):
+    for pattern in ("refs/notes/*", "refs/tags/v*"):
         with pytest.raises(RecordRefused, match="move only branches"):
             record(pattern)
     with pytest.raises(RecordRefused, match="upgrade finalize"):
@@ -172,12 +177,12 @@ async def test_stock_git_imports_and_restores_obey_the_rule(tmp_path, capsys):
         await here.edit({WEB: {"protect": {MAIN: own}}})
         client = here.client(WEB)
 
-        async def push(token, *refs, to=WEB):
-            remote = shell.remote(to, token)
+        async def push(token, *refs):
+            remote = shell.remote(WEB, token)
             return await asyncio.to_thread(git, "-C", client, "push", remote, *refs, check=False)
 
-        for token in (shell.token, "bob-all"):
-            assert f"rules of acme: it {BY_MERGE}" in await push(token, "topic:main")
+        assert BY_MERGE in await push(shell.token, "topic:main")
+        assert f"rules of acme: it {BY_MERGE}" in await push("bob-all", "topic:main")
         await shell.run(f"repo import {client} acme/imported")
         git("-C", client, "branch", "--force", "main", "topic")
         again = await shell.run(f"repo import {client} acme/imported --update", code=1)
@@ -189,9 +194,12 @@ async def test_stock_git_imports_and_restores_obey_the_rule(tmp_path, capsys):
 
     async with site(tmp_path / "b") as there, terminal(there, capsys) as shell:
         await there.edit({"acme": group() | {"protect": {"HEAD": REVIEWED}}})
-        await shell.run(f"restore {tmp_path / 'saved'} --accounts --yes")
-        restored = json.loads((await shell.run(f"repo protect {WEB} --json")).out)
-        assert restored[MAIN].items() >= own.items()
+        restore = f"restore {tmp_path / 'saved'} --trust-names"
+        await shell.run(restore)
+        assert "1; from: nobody" in (await shell.run(f"repo protect {WEB}")).out
+        await shell.run(f"{restore} --accounts --yes")
+        restored = there.service.access.state.named(WEB).protect[MAIN]
+        assert restored == Protection(approvals=1, approvers=("carol",), skip_review=("bob",))
         said = await refusal(Api(there, token="ada-all"), "PUT", "contents/b", file())
         assert BY_MERGE in said
 
@@ -297,7 +305,7 @@ async def test_a_rule_without_approvals_wants_its_statuses_on_the_commit_that_la
         assert (await bob(*merge, rebase)).json["sha"] == second
 
 
-async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, capsys):
+async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, capsys, monkeypatch):
     async with site(tmp_path) as here, terminal(here, capsys) as shell:
         await furnished(here, {})
         await here.edit({"qa": group(carol="read")})
@@ -317,7 +325,7 @@ async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, cap
             "'refs/tags/*' --approvals 1",
         ):
             await shell.run(f"{protect} {wrong}", code=2)
-        await shell.run(f"{protect} main --no-approvals", code=4)
+        await shell.run(f"{protect} main --no-approvals", code=3)
 
         kept = (2, ("qa",), ("bob",))
         assert (await after("--approvals 2 --approver qa --skip-review bob --strict"))[0] == kept
@@ -349,3 +357,8 @@ async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, cap
         assert rule == (None, ("write",), ())
         assert "stop requiring pull requests for main" in said
         assert here.service.access.state.named(WEB).protect[MAIN].statuses == ("ci",)
+
+        monkeypatch.setattr(Feature.PULL_REQUESTS, "level", 1000)
+        for token in (shell.token, "ada-all"):
+            said = await shell.run(f"{protect} main --approvals 1", token=token, code=2)
+            assert "upgrade finalize" in said.err
