@@ -399,6 +399,8 @@ class Pushes:
 
     async def _requires_files(self, push: _Push) -> bool:
         register = (await self._replicas.get(push.request.name.key)).register
+        if any(name in register.files for name in push.lacking):  # it was here, and is lost
+            return True
         return push.has_files and await self._usage.keeps_files_here(register)
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
