@@ -20,7 +20,7 @@ RELEASES = {
     5: ("0.6.0", "Tolerating slow disks"),
     6: ("0.7.0", "Push mirrors, scheduled backups in a bucket"),
     7: ("0.8.0", "Long histories"),
-    8: ("0.9.0", "Restores that the cluster records"),
+    8: ("0.9.0", "Pull requests"),
 }
 """For each level, the release that introduced it and its main features."""
 

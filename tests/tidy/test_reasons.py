@@ -16,7 +16,8 @@ ADAPTERS = {
         "node/storage/git/packs/scratch_repository.py node/workers/git.py "
         "node/storage/git/read/upload_pack.py node/storage/git/receive/index_pack.py "
         "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
-        "node/maintenance/repair/read_repair.py node/workers/objects/scratch.py api/web/downloads.py "
+        "node/maintenance/repair/read_repair.py "
+        "node/workers/objects/scratch.py api/web/downloads.py "
         "node/command/local/git_credentials.py node/storage/git/outgoing.py"
     ),
     "those of SQLite, Docker and graphql-core": (
