@@ -10,64 +10,19 @@ import hashlib
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from node.client.errors import CommandError
-from node.client.rest import NodeAnswer, refuse, request
 from node.client.sending.local import LocalRepository
 from node.importing.pointers import Pointer
 from node.importing.source import Remote
 from node.importing.workspace import Workspace
 
-BATCH_FILES = 100
-BATCH_S = 60.0
 SERVERS_MAX = 5
 """The maximum number of servers from ``.lfsconfig`` files to try."""
 REMOTE = "gitquorum-source"
 
 _WEB = "http://", "https://"
-
-
-def absent_from(url: str, name: str, pointers: Sequence[Pointer]) -> list[Pointer]:
-    """Returns the large files that are missing from the repository.
-    Raises ``CommandError`` and ``NodeSilent``."""
-    absent: set[str] = set()
-    for first in range(0, len(pointers), BATCH_FILES):
-        batch = pointers[first : first + BATCH_FILES]
-        # Prefer an upload query, which also reveals files that the nodes have lost. Archived
-        # repositories allow only downloads.
-        answer = _ask(url, name, "upload", batch)
-        if answer.ok:
-            absent.update(
-                each["oid"]
-                for each in answer.body_as(dict[str, Any])["objects"]
-                if "actions" in each or "error" in each
-            )
-            continue
-        if answer.status == 403:
-            answer = _ask(url, name, "download", batch)
-        if not answer.ok:
-            raise refuse(answer, f"the large files of {name} cannot be listed")
-        objects = answer.body_as(dict[str, Any])["objects"]
-        absent.update(each["oid"] for each in objects if "error" in each)
-    return [pointer for pointer in pointers if pointer.sha256 in absent]
-
-
-def _ask(url: str, name: str, operation: str, pointers: Sequence[Pointer]) -> NodeAnswer:
-    body = {
-        "operation": operation,
-        "objects": [{"oid": each.sha256, "size": each.size_bytes} for each in pointers],
-    }
-    headers = dict.fromkeys(("Content-Type", "Accept"), "application/vnd.git-lfs+json")
-    return request(
-        url,
-        "POST",
-        f"/{name}.git/info/lfs/objects/batch",
-        body=body,
-        headers=headers,
-        timeout_s=BATCH_S,
-    )
 
 
 def collect(

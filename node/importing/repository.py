@@ -37,12 +37,12 @@ from node.client.repositories import clone_url, format_field, format_in, path_of
 from node.client.rest import NodeSilent, authorization, get, linearizable_reads, request
 from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.client.sending.pieces import Sender, refs_of
-from node.client.uploads import upload_all
+from node.client.uploads import absent_from, upload_all
 from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.common.text.import_source import creation_key, source_digest
 from node.importing.events import expected_events, hooks_of, review_events
-from node.importing.large_files import absent_from, collect
+from node.importing.large_files import collect
 from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of

@@ -11,7 +11,8 @@ A repository that needs several requests has temporary refs until the last one
 
 An existing repository is compared with the saved one (``identity.py``). If it lacks saved changes,
 or is another repository, it is left alone and counts as failed, until the saved one has been
-restored under another name.
+restored under another name. If it has all saved changes, it gets only the large files that the
+cluster has lost.
 """
 
 import secrets
@@ -43,7 +44,7 @@ from node.client.progress import Progress, Reporter
 from node.client.repositories import format_field
 from node.client.rest import NodeAnswer, NodeSilent, has_quorum
 from node.client.sending.pieces import Sender
-from node.client.uploads import upload_all
+from node.client.uploads import absent_from, upload_all
 from node.client.wording import counted, megabytes
 from node.client.writes import settled, write
 from node.ports.errors import BucketFailed, BucketUnavailable
@@ -218,8 +219,10 @@ class Rebuild:
 
         if found and not is_from_this_snapshot:
             self._keep(key, name, found)
-            lacks_files = name in self._order.lacking_files
-            if not lacks_files or self._report.compared[name] not in CONTINUING:
+            if self._report.compared[name] not in CONTINUING:
+                return False
+            self._replace_lost_files(key, name, found)
+            if name not in self._order.lacking_files:
                 return False
             saved = value_of(self._folder, self._backup, key).files
             lacking = [each.file for sha256, each in saved.items() if sha256 not in found.files]
@@ -229,6 +232,8 @@ class Rebuild:
         if found:
             self._begun.add(name)
         written = self._write(key, name, found)
+        if found:
+            self._replace_lost_files(key, name, found)
         if found and not written:
             self._report.compared[name] = self._identity.relation(self._backup, key, found)
         self.own[name] = key
@@ -245,8 +250,21 @@ class Rebuild:
             if relation in CONTINUING:
                 self._report.compared[name] = relation
                 self._note_rename(name, new_name)
+                self._replace_lost_files(key, new_name, present)
                 return True
         return False
+
+    def _replace_lost_files(self, key: RepoId, name: RepoId, found: Register) -> None:
+        """Uploads the saved large files that the repository lists, but cannot deliver (L8)."""
+        if not found.files:
+            return
+        saved = value_of(self._folder, self._backup, key).files
+        listed = [each.file for sha256, each in saved.items() if sha256 in found.files]
+        lost = absent_from(self._source.url, name, listed)
+        if lost:
+            files = counted(len(lost), "large file")
+            self._reporter.warning(f"{name} cannot deliver {files}; uploading from the backup")
+            self._upload(name, lost)
 
     def _note_rename(self, name: RepoId, new_name: RepoId) -> None:
         self._report.left_out.append(

@@ -14,7 +14,7 @@ from node.backup.folder.opening import writing
 from node.protocol.model.names import RepositoryName
 from tests.integration.backup.rollbacks import operator, reasons
 from tests.support.in_process.runtime import push_to
-from tests.support.values.lfs import pointer
+from tests.support.values.lfs import file_of, pointer
 from tests.support.values.ssh import public_line
 
 pytestmark = pytest.mark.slow
@@ -215,6 +215,23 @@ async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploade
         assert (await op.run("restore"))["restored"] == ["acme/web"]
         assert await op.large_file("GET", "acme/web", b"logo") == b"logo"
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 3]
+
+
+async def test_a_restore_replaces_a_large_file_that_is_listed_but_lost(tmp_path, capsys):
+    async def lose_and_restore(name):
+        (path,) = tmp_path.glob(f"**/.lfs/??/{file_of(b'logo').sha256}")
+        path.unlink()
+        await op.run("restore")
+        assert await op.large_file("GET", name, b"logo") == b"logo"
+
+    async with operator(tmp_path, capsys) as op:
+        await op.site.create("acme/web", {"file": "1"})
+        await op.large_file("PUT", "acme/web", b"logo")
+        await op.run("backup")
+        await lose_and_restore("acme/web")
+
+        await op.shell.run("repo rename acme/web acme/site")
+        await lose_and_restore("acme/site")
 
 
 async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp_path, capsys):
