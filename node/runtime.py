@@ -490,7 +490,7 @@ class Base:
         add_trace = self.traces.add if config.otlp_url else None
         transactions = Transactions(journal, clock, report, add_trace)
         transfers = Transfers(config.move_bytes_per_s, clock, transactions)
-        files = FileCopies(config, cluster.peers, store.files, transfers)
+        files = FileCopies(config, cluster.peers, journal, store.files, transfers)
         in_bucket = BucketCopies(adapters.bucket, journal, files)
         self.availability = FileAvailability(env, storage, cluster.peers, files, in_bucket)
         activity = NodeActivity(transactions, transfers, files, report, Alarms())

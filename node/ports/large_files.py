@@ -15,6 +15,7 @@ from typing import Protocol
 
 from node.ports.errors import NodeError
 from node.ports.stored import Stored
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 
 SYNC_BYTES = 64 * 1024**2
@@ -79,6 +80,14 @@ class FileStore(Protocol):
 
     async def remains(self, name: str) -> Sequence[bytes]:
         """Returns this disk's copies of a file that fits into memory, even damaged ones."""
+        ...
+
+    async def damage_times(self) -> Mapping[Digest, int]:
+        """Returns what ``set_damage_times`` has saved, or nothing if that is absent or corrupt."""
+        ...
+
+    async def set_damage_times(self, found_at_ms: Mapping[Digest, int]) -> None:
+        """Saves when files were found damaged."""
         ...
 
     async def prefixes(self) -> set[str]:

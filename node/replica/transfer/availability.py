@@ -92,7 +92,7 @@ class FileAvailability:
     async def was_damaged(self, register: Register, file: LargeFile) -> bool:
         """Whether a node may recently have sent damaged bytes of this file.
         Voters that do not answer are left out."""
-        if self._copies.was_damaged(file):
+        if await self._copies.recent_damage.includes(file):
             return True
         if not self._can_query:
             return False

@@ -73,8 +73,8 @@ class BucketCopies:
                     yield piece
         except FileRefused as error:
             log.error("large file damaged", file=file.sha256, upload=file.upload)
-            self._copies.note_damage(file)
             self._unlisted[file] = None
+            await self._copies.recent_damage.add(file)
             with suppress(BucketFailed):  # the next lookup tries again
                 await self._update_list()
             raise BucketFailed("the bucket's copy is damaged") from error

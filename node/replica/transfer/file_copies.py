@@ -15,7 +15,6 @@ from typing import Any
 
 import structlog
 
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import Config
 from node.peers.peers import Peers
@@ -29,15 +28,17 @@ from node.ports.errors import (
     StorageError,
     TransportError,
 )
+from node.ports.journal import Journal
 from node.ports.large_files import FileStore, IncomingFile
 from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
 from node.protocol.model.change import Change, Request
-from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.reasons import Reason
 from node.protocol.queries import FileReport
 from node.replica.transfer.moves import Transfers
+from node.replica.transfer.recent_damage import RecentDamage
 
 VOTE_S = 0.5
 """How long a voter waits for a missing file before it votes no.
@@ -46,9 +47,6 @@ STAGED_S = 600.0
 """How long a copy of an uploaded file is kept while the upload is uncommitted."""
 FETCHES_MAX = 16
 WANTED_MAX = 50_000
-DAMAGE_S = 86_400.0
-"""How long a node remembers that it may have sent damaged bytes of a file (L9)."""
-DAMAGES_MAX = 10_000
 # Received bytes are written as soon as one of these three limits is reached.
 WRITE_BYTES = 1024**2
 WRITE_PIECES = 1024
@@ -61,8 +59,9 @@ class FileCopies:
     """Fetches and serves this node's copies of large files. ``close`` stops its tasks."""
 
     def __init__(
-        self, config: Config, peers: Peers, store: FileStore, transfers: Transfers
+        self, config: Config, peers: Peers, journal: Journal, store: FileStore, transfers: Transfers
     ) -> None:
+        self.recent_damage = RecentDamage(peers.clock, journal, store)
         self.wanted: dict[LargeFile, None] = {}
         """Listed files that may be missing on this node, in the order of their requests."""
         self.lost: set[LargeFile] = set()
@@ -79,7 +78,6 @@ class FileCopies:
         self._following: dict[str, asyncio.Task[str]] = {}
         self._keeping: dict[str, asyncio.Task[None]] = {}
         """This dictionary and ``_following`` are keyed by upload ID."""
-        self._damaged_at = BoundedDict[Digest, float](DAMAGES_MAX)
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -289,19 +287,13 @@ class FileCopies:
 
     # ------------------------------------------------------------ serving
 
-    def note_damage(self, file: LargeFile) -> None:
-        self._damaged_at[file.sha256] = self._peers.clock.now()
-
-    def was_damaged(self, file: LargeFile) -> bool:
-        found_at = self._damaged_at.get(file.sha256)
-        return found_at is not None and self._peers.clock.now() - found_at < DAMAGE_S
-
     async def report(self, files: Collection[LargeFile]) -> FileReport:
         """Answer a peer's ``FileQuery``. Raises ``StorageError``."""
         lacking = set(await self._store.lacking(files))
+        damaged = [file.sha256 for file in files if await self.recent_damage.includes(file)]
         return FileReport(
             held=tuple(file.sha256 for file in files if file not in lacking),
-            damaged=tuple(file.sha256 for file in files if self.was_damaged(file)),
+            damaged=tuple(damaged),
         )
 
     async def own(
@@ -320,8 +312,8 @@ class FileCopies:
                     yield piece
         except FileRefused:
             log.error("large file damaged", file=file.sha256)
-            self.note_damage(file)
             self.want([file])
+            await self.recent_damage.add(file)
             raise
 
     async def read(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes | Stored, None]:
@@ -349,7 +341,7 @@ class FileCopies:
                     yield piece
         except NodeError:
             if has_sent and not offset:
-                self.note_damage(file)
+                await self.recent_damage.add(file)
             raise
 
     async def _from_peers(self, file: LargeFile, offset: int) -> AsyncGenerator[bytes, None]:

@@ -3,6 +3,7 @@
     DATA_DIR/.lfs/ab/SHA256           complete, verified and synced before it gets this name
     DATA_DIR/.lfs/ab/SHA256.damaged   a damaged copy, kept until a good copy arrives
     DATA_DIR/.lfs/arriving/           being written
+    DATA_DIR/.lfs/damage.json         when files were last found damaged (L9)
     DATA_DIR/.lfs/journal             identifies the journal that records which files are needed
 
 Only the journal records which files belong to each repository. The event loop owns the in-memory
@@ -28,11 +29,14 @@ from contextlib import contextmanager, suppress
 from itertools import count
 from pathlib import Path
 
+import msgspec
+
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import DiskFull
 from node.ports.stored import Stored
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
-from node.storage.files import fsync
+from node.storage.files import fsync, write_private_text
 from node.storage.lfs.incoming import DiskIncomingFile
 from node.storage.lfs.outgoing import DAMAGED, OutgoingFile
 from node.storage.lfs.remains import copies_of
@@ -54,6 +58,7 @@ class DiskFiles:
 
     def __init__(self, data_dir: Path, rescued: Path, spare_bytes: Callable[[], int]) -> None:
         self._folder = data_dir / FOLDER
+        self._damage_times = self._folder / "damage.json"
         self._rescued = rescued
         self._spare_bytes = spare_bytes
         self._threads = Threads(THREADS)
@@ -140,6 +145,23 @@ class DiskFiles:
 
     async def remains(self, name: str) -> Sequence[bytes]:
         return await self._threads.run(lambda: list(copies_of(self._folder, name)))
+
+    async def damage_times(self) -> Mapping[Digest, int]:
+        def read() -> dict[Digest, int]:
+            with suppress(FileNotFoundError, NotADirectoryError, UnicodeError, msgspec.DecodeError):
+                return msgspec.json.decode(self._damage_times.read_bytes(), type=dict[Digest, int])
+            return {}
+
+        return await self._threads.run(read)
+
+    async def set_damage_times(self, found_at_ms: Mapping[Digest, int]) -> None:
+        def write() -> None:
+            self._folder.mkdir(exist_ok=True)
+            write_private_text(self._damage_times, msgspec.json.encode(found_at_ms))
+            fsync(self._folder)
+            fsync(self._folder.parent)
+
+        await self._threads.finish(write)
 
     # ------------------------------------------------------------ removing
 

@@ -15,6 +15,7 @@ from contextlib import asynccontextmanager, contextmanager
 from hashlib import sha256
 
 from node.ports.errors import FileRefused
+from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 
 PIECE_BYTES = 1024**2
@@ -32,6 +33,7 @@ class MemoryFiles:
         self.written_bytes = 0
         self._kept: Counter[str] = Counter()
         self._owner = ""
+        self._damage_times: Mapping[Digest, int] = {}
 
     async def lacking(
         self, files: Collection[LargeFile], *, durably: bool = False
@@ -72,6 +74,12 @@ class MemoryFiles:
 
     async def remains(self, name: str) -> Sequence[bytes]:
         return [self.whole[name]] if name in self.whole else []
+
+    async def damage_times(self) -> Mapping[Digest, int]:
+        return self._damage_times
+
+    async def set_damage_times(self, found_at_ms: Mapping[Digest, int]) -> None:
+        self._damage_times = found_at_ms
 
     async def prefixes(self) -> set[str]:
         return {name[:2] for name in self.whole}

@@ -56,6 +56,12 @@ class Files:
         if not self.server:
             await until(lambda: all(self.path(node, content).exists() for node in NODES))
 
+    async def restart(self, *nodes):
+        for node in nodes:
+            await self.web.restart(node)
+        boxes = self.web.cluster.boxes.values()
+        await until(lambda: not any(each.runtime.cluster.peers.silent for each in boxes))
+
     def path(self, node, content):
         name = file_of(content).sha256
         return self.web.folder / "nodes" / node / ".lfs" / name[:2] / name
@@ -216,13 +222,7 @@ async def test_verify_finds_damage_in_a_bucket_and_notices_a_restored_object(tmp
         intact = dict(files.server.objects)
         files.spoil(b"logo", "damaged")
         assert await verified(files)
-        for node in NODES:
-            await files.web.restart(node)
-        await until(
-            lambda: all(
-                not each.runtime.cluster.peers.silent for each in files.web.cluster.boxes.values()
-            )
-        )
+        await files.restart(*NODES)
         assert "error" in (await files.batch(B, "download", [b"logo"])).json["objects"][0]
 
         files.server.objects.update(intact)
@@ -242,6 +242,7 @@ async def test_no_node_resumes_a_download_that_was_broken_off_for_damage(
         begun = await files.transfer(A, "GET", content)
         assert 0 < len(begun.body) < len(content)
         await files.upload(content)
+        await files.restart(A)
 
         rest = f"bytes={len(begun.body)}-"
         for node in NODES:
