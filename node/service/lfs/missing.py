@@ -193,19 +193,26 @@ def _missing(
     undeliverable: Set[Digest] = frozenset(),
 ) -> Missing:
     """Filters out the files that an admin has accepted as lost. A record identifies up to
-    ``LOST_FILES_MAX`` such files by name prefix. For more files, it stores one checksum of all
-    names, so all files are reported again if the set changes."""
+    ``LOST_FILES_MAX`` such files by a prefix of their keys. For more files, it stores one checksum
+    of all keys, so all files are reported again if the set changes."""
     names = sorted({name for name in unlisted if name not in register.files} | undeliverable)
+    keys = {name: _key(register, name) for name in names}
     accepted = set(lost)
-    checksum = sha256("".join(names).encode()).hexdigest()
+    checksum = sha256("".join(keys.values()).encode()).hexdigest()
     files = (
         ()
         if checksum in accepted
-        else tuple(name for name in names if name[:PREFIX_LENGTH] not in accepted)
+        else tuple(name for name in names if keys[name][:PREFIX_LENGTH] not in accepted)
     )
     acceptance = (
         (checksum,)
         if len(names) > LOST_FILES_MAX
-        else tuple(name[:PREFIX_LENGTH] for name in names)
+        else tuple(sorted(key[:PREFIX_LENGTH] for key in keys.values()))
     )
     return Missing(complete, files, len(names) - len(files), acceptance)
+
+
+def _key(register: Register, name: Digest) -> str:
+    """Identifies a loss. If the file is uploaded and lost again, that is another loss."""
+    listed = register.files.get(name)
+    return sha256(f"{name} {listed.version}".encode()).hexdigest() if listed else name

@@ -216,6 +216,19 @@ async def test_a_file_that_only_a_silent_node_may_have_is_neither_confirmed_nor_
         assert "actions" in (await files.batch(A, "upload", [b"logo"])).json["objects"][0]
 
 
+async def test_an_accepted_loss_does_not_cover_a_later_upload(tmp_path, monkeypatch, capsys):
+    async with (
+        files_in("bucket", tmp_path, monkeypatch) as files,
+        terminal(files.web, capsys, A) as shell,
+    ):
+        for _ in range(2):
+            await files.upload(b"logo")
+            files.spoil(b"logo", "lost")
+            await shell.run(f"lfs missing {WEB}", code=1)
+            await shell.run(f"lfs missing {WEB} --accept")
+            await shell.run(f"lfs missing {WEB}")
+
+
 async def test_verify_finds_damage_in_a_bucket_and_notices_a_restored_object(tmp_path, monkeypatch):
     async with files_in("bucket", tmp_path, monkeypatch) as files:
         await files.upload(b"logo")
