@@ -17,7 +17,7 @@ from starlette.responses import Response
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.etags import is_cached
-from api.git.exchange import ClientStalled, GitExchange
+from api.git.exchange import GitExchange
 from api.lfs.download import content_of, part_to_send
 from api.problems import problem
 from api.ranges import Part, Pieces, part_of
@@ -207,7 +207,7 @@ async def download(
             if not exchange.started:
                 await exchange.start(status, media_type.encode(), sent)
             await exchange.end()
-        except (ClientStalled, TooSlow) as error:
+        except TooSlow as error:
             exchange.log_entry.record("left", str(error))
         except NodeError as error:
             beyond = isinstance(error, FetchFailed) and BEYOND_GIT.search(str(error))
