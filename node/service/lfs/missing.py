@@ -192,9 +192,9 @@ def _missing(
     complete: bool,
     undeliverable: Set[Digest] = frozenset(),
 ) -> Missing:
-    """Filters out the files that an admin has accepted as lost. A record identifies up to
-    ``LOST_FILES_MAX`` such files by a prefix of their keys. For more files, it stores one checksum
-    of all keys, so all files are reported again if the set changes."""
+    """Filters out the files that an admin has accepted as lost. A record holds up to
+    ``LOST_FILES_MAX`` prefixes of their keys. For more, it holds one checksum of all keys, so all
+    files are reported again if the set changes."""
     names = sorted({name for name in unlisted if name not in register.files} | undeliverable)
     keys = {name: _key(register, name) for name in names}
     accepted = set(lost)
@@ -204,11 +204,9 @@ def _missing(
         if checksum in accepted
         else tuple(name for name in names if keys[name][:PREFIX_LENGTH] not in accepted)
     )
-    acceptance = (
-        (checksum,)
-        if len(names) > LOST_FILES_MAX
-        else tuple(sorted(key[:PREFIX_LENGTH] for key in keys.values()))
-    )
+    # Push mirrors look for the name. It also covers a restored copy, which does not list the file.
+    prefixes = {each[:PREFIX_LENGTH] for each in (*names, *keys.values())}
+    acceptance = (checksum,) if len(prefixes) > LOST_FILES_MAX else tuple(sorted(prefixes))
     return Missing(complete, files, len(names) - len(files), acceptance)
 
 
