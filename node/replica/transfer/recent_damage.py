@@ -1,6 +1,7 @@
 """Remembers the large files of which this node may recently have sent damaged bytes (L9).
 
-The list is saved from level 8 on, because a client can resume its download after a restart.
+The list is saved from level 8 on, because a client can resume its download after a restart. The
+wall clock measures only the time between the saving and the loading.
 """
 
 import asyncio
@@ -15,7 +16,7 @@ from node.protocol.features import Feature
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 
-REMEMBERED_MS = 86_400_000
+REMEMBERED_S = 86_400.0
 FILES_MAX = 10_000
 
 
@@ -26,27 +27,34 @@ class RecentDamage:
         self._clock = clock
         self._journal = journal
         self._store = store
-        self._found_at_ms = BoundedDict[Digest, int](FILES_MAX)
+        self._found_at = BoundedDict[Digest, float](FILES_MAX)
         self._is_loaded = False
         self._saving = asyncio.Lock()
 
     async def add(self, file: LargeFile) -> None:
         await self._load()
-        self._found_at_ms[file.sha256] = self._clock.wall_ms()
+        self._found_at[file.sha256] = self._clock.now()
         if self._journal.levels.current.allows(Feature.FILE_QUERIES):
             with suppress(StorageError):
                 async with self._saving:
-                    await self._store.set_damage_times(dict(self._found_at_ms))
+                    await self._save()
 
     async def includes(self, file: LargeFile) -> bool:
         await self._load()
-        found_at_ms = self._found_at_ms.get(file.sha256)
-        return found_at_ms is not None and self._clock.wall_ms() - found_at_ms < REMEMBERED_MS
+        found_at = self._found_at.get(file.sha256)
+        return found_at is not None and self._clock.now() - found_at < REMEMBERED_S
+
+    async def _save(self) -> None:
+        offset_s = self._clock.wall_ms() / 1000 - self._clock.now()
+        times = {name: round((at + offset_s) * 1000) for name, at in self._found_at.items()}
+        await self._store.set_damage_times(times)
 
     async def _load(self) -> None:
         if self._is_loaded:
             return
         with suppress(StorageError):
-            for name, found_at_ms in (await self._store.damage_times()).items():
-                self._found_at_ms.setdefault(name, found_at_ms)
+            saved = await self._store.damage_times()
+            now, now_ms = self._clock.now(), self._clock.wall_ms()
+            for name, at_ms in saved.items():
+                self._found_at.setdefault(name, now - max(0, now_ms - at_ms) / 1000)
             self._is_loaded = True
