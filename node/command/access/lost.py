@@ -46,6 +46,11 @@ def lost(
     output.result(found, shown if found else "no archive is lost, apart from accepted losses")
     if found and accept:
         output.progress("the loss is accepted; 'audit' and 'access log' still name those records")
+    elif found and not any(each["records_lost"] for each in found):
+        raise CommandError(
+            "archives are damaged, but no record is lost, and the nodes will rebuild them\n"
+            "to do that now, an operator can run: gitquorum access lost --accept"
+        )
     elif found:
         raise CommandError(
             "archives are lost: if an old disk or a snapshot has them, "

@@ -169,7 +169,8 @@ def audit(
         ) from error
     if flaws:
         raise CommandError(
-            f"{flaws} entries on {place.id} failed verification; check another node with --node"
+            f"{flaws} entries on {place.id} failed verification; check another node with --node. "
+            "If every node lacks a record, see: gitquorum manual reference/access#lost-records"
         )
 
 
