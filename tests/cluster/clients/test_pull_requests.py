@@ -9,6 +9,7 @@ import requests
 from github import Auth, Github, GithubException
 
 from api.github.app import ROUTES
+from node.client.rest import request
 from tests.support.cluster.harness import Work, git
 from tests.support.github import validate
 
@@ -54,21 +55,21 @@ def unused(monkeypatch):
 
 
 @pytest.mark.parametrize("object_format", ["sha1", "sha256"])
-def test_pygithub_takes_a_change_from_its_branch_to_its_merge(
-    cluster, unused, object_format, tmp_path
-):
+def test_pygithub_takes_a_change_from_its_branch_to_its_merge(ssh, unused, object_format, tmp_path):
     name = f"author-{object_format}/app"
     people = [f"author-{object_format}", f"reviewer-{object_format}"]
-    assert cluster.patch(1, "/access", {each: {"kind": "user"} for each in people}).ok
-    assert cluster.post(1, "/repos", {"repo_id": name, "object_format": object_format}).ok
+    assert request(
+        ssh.url(1), "PATCH", "/access", body={each: {"kind": "user"} for each in people}
+    ).ok
+    assert ssh.post(1, "/repos", {"repo_id": name, "object_format": object_format}).ok
     settings = {"grants": {people[1]: "write"}, "protect": {"HEAD": {"approvals": 1}}}
-    assert cluster.patch(1, "/access", {name: settings}).ok
+    assert request(ssh.url(1), "PATCH", "/access", body={name: settings}).ok
     hubs = []
     for node, account in enumerate(people, 1):
-        token = cluster.post(1, "/tokens", {"for": account, "name": "test", "may": "all"})
+        token = ssh.post(1, "/tokens", {"for": account, "name": "test", "may": "all"})
         quick = {"seconds_between_requests": 0, "seconds_between_writes": 0, "retry": None}
         auth = Auth.Token(token.body["token"])
-        hubs.append(Github(base_url=f"{cluster.url(node)}/api/v3", auth=auth, **quick))
+        hubs.append(Github(base_url=f"{ssh.url(node)}/api/v3", auth=auth, **quick))
 
     with hubs[0] as author, hubs[1] as reviewer:
         repo = author.get_repo(name)
@@ -117,7 +118,7 @@ def test_pygithub_takes_a_change_from_its_branch_to_its_merge(
         assert [each.number for each in repo.get_pulls("closed")] == [2, 1]
     assert sorted((each.method, each.path) for each in unused) == []
 
-    git("clone", "--quiet", cluster.url(3, name), "clone", cwd=tmp_path)
+    git("clone", "--quiet", ssh.url(3, name), "clone", cwd=tmp_path)
     clone = Work(tmp_path / "clone")
     clone.git("fetch", "--quiet", "origin", "pull/2/head")
     clone.git("fsck", "--strict")
