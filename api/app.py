@@ -63,6 +63,7 @@ from api.rest.public_keys import AuthorityRoutes, SshRoutes
 from api.rest.quotas import QuotaRoutes
 from api.rest.repositories import RepositoryRoutes
 from api.rest.repository_writes import RepositoryWriteRoutes
+from api.rest.reviews import ReviewRoutes
 from api.rest.transactions import TransactionRoutes
 from api.rest.undo import UndoRoutes
 from api.rest.voters import VoterRoutes
@@ -148,6 +149,7 @@ def create_app(
         CommitRoutes(backend).router,
         UndoRoutes(service, config).router,
         ProtectionRoutes(service).router,
+        ReviewRoutes(service).router,
         RecoveryRoutes(service, config).router,
         VoterRoutes(service).router,
         OutpostRoutes(service, config).router,

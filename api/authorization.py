@@ -91,6 +91,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("GET", f"{_ONE}/quota"): Needs(Right.READ, On.REPOSITORY),
     ("GET", f"{_ONE}/access"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/protection"): Needs(Right.ADMIN, On.REPOSITORY),
+    ("GET", f"{_ONE}/reviews"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep"): Needs(Right.READ, On.REPOSITORY),
     ("POST", f"{_ONE}/sweep"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", f"{_ONE}/sweep-preview"): Needs(Right.ADMIN, On.REPOSITORY),

@@ -989,6 +989,7 @@ def _client_service(
             env=env,
             storage=storage,
             history=replication.history,
+            old_records=replication.old_records,
             reads=reads,
             metadata=git.metadata,
             pushes=pushes,

@@ -57,6 +57,7 @@ _REPO = SectionedGroup(
             "show": "repo.repositories:show",
             "search": "repo.search:search",
             "where": "repo.where:where",
+            "reviews": "repo.reviews:reviews",
         },
         "Settings and permissions": {
             "edit": "repo.settings:edit_command",

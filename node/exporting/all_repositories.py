@@ -42,6 +42,7 @@ from node.common.text.printable import printable
 from node.exporting import bare
 from node.exporting.folder import MirrorFolder, opened
 from node.exporting.large_files import Downloads, Lack, committed_files
+from node.exporting.pulls import save_pulls
 from node.exporting.releases import list_releases, save_releases
 from node.exporting.stored_files import stored_files, unreferenced_files
 from node.protocol.model.names import RepositoryName
@@ -66,6 +67,7 @@ class Saved:
     new: bool
     large_files: int
     releases: int
+    pull_requests: int
     lacking: dict[str, Lack]
     unlisted_files: int
     """The number of stored large files that the caller could not list."""
@@ -85,7 +87,7 @@ class Outcome:
     failed: dict[str, str] = field(default_factory=dict)
     """The reason for each repository that was not saved completely."""
     kept: list[Path] = field(default_factory=list)
-    """The mirrors, releases and assets of earlier runs that the cluster no longer shows."""
+    """What earlier runs have saved, and the cluster no longer shows."""
 
 
 class _Permissions(TypedDict):
@@ -205,6 +207,7 @@ def _save(
     if releases is None:
         raise CommandError("this node does not serve releases; upgrade the cluster")
     kept = save_releases(releases, target, downloads)
+    pulls = save_pulls(url, repository, target, reporter)
 
     stored_count = stored.get("large_files", 0)
     if is_admin and stored_count:
@@ -222,9 +225,10 @@ def _save(
         new=new,
         large_files=downloads.saved_count,
         releases=len(releases),
+        pull_requests=pulls.total,
         lacking=downloads.lacking,
         unlisted_files=unlisted,
-        kept=kept,
+        kept=kept + pulls.kept,
     )
 
 

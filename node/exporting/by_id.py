@@ -16,7 +16,7 @@ from node.client.progress import Reporter
 from node.client.sending.local import LocalRepository
 from node.exporting.large_files import NEVER_UPLOADED, Lack
 from node.importing import pointers_in
-from node.protocol.model.metadata_refs import RELEASES_REF
+from node.protocol.model.metadata_refs import PULLS_PREFIX, RELEASES_REF
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
@@ -57,6 +57,10 @@ def export_by_id(
     if RELEASES_REF in register.refs:
         reporter.warning(
             f"--id leaves out the notes and file names of releases; their files are in {target}/lfs"
+        )
+    if f"{PULLS_PREFIX}counter" in register.refs:
+        reporter.warning(
+            "--id leaves out pull requests; to save them, undelete or recover it first"
         )
     return SnapshotExport(lacking, unfinished_command(register))
 

@@ -102,8 +102,8 @@ def _save_release(release: Release, folder: Path, downloads: Downloads) -> set[P
             placed.add(folder / path)
         described.append({**asset, "file": path if stored else None})
     metadata = json.dumps({**release, "assets": described}, indent=2, ensure_ascii=False)
-    _write(folder / "notes.md", release["body"] or "")
-    _write(folder / "release.json", f"{metadata}\n")
+    write_text(folder / "notes.md", release["body"] or "")
+    write_text(folder / "release.json", f"{metadata}\n")
     return placed
 
 
@@ -151,7 +151,7 @@ def _link(stored: Path, path: Path, partial: Path) -> None:
         partial.unlink(missing_ok=True)
 
 
-def _write(path: Path, text: str) -> None:
+def write_text(path: Path, text: str) -> None:
     content = text.encode()
     if path.is_file() and path.read_bytes() == content:
         return

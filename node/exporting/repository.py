@@ -1,4 +1,5 @@
-"""Creates or updates the mirror of one live repository, with its large files and releases."""
+"""Creates or updates the mirror of one live repository, with its large files, releases and pull
+requests."""
 
 from pathlib import Path
 from typing import NamedTuple
@@ -11,6 +12,7 @@ from node.client.rest import LOCAL, authorization, get
 from node.client.sending.local import LocalRepository
 from node.exporting import bare
 from node.exporting.large_files import Downloads, Lack, committed_files
+from node.exporting.pulls import save_pulls
 from node.exporting.releases import list_releases, save_releases
 from node.protocol.model.names import RepositoryName
 
@@ -18,8 +20,9 @@ from node.protocol.model.names import RepositoryName
 class Export(NamedTuple):
     new: bool
     releases: int
+    pull_requests: int
     kept: list[Path]
-    """The releases and assets of earlier runs that the cluster no longer shows."""
+    """The releases, assets and requests of earlier runs that the cluster no longer shows."""
     lacking: dict[str, Lack]
 
 
@@ -53,9 +56,10 @@ def export_repository(
         reporter.warning("this node does not serve releases, so the mirror leaves them out")
         releases = []
     kept = save_releases(releases, target, downloads)
+    pulls = save_pulls(url, repository, target, reporter, local=local)
     if stored.get("large_files", 0) > downloads.uploaded_count:
         reporter.progress(
             f"{repository} also stores large files that its commits do not point to; "
             "only repo mirror --all saves those"
         )
-    return Export(new, len(releases), kept, downloads.lacking)
+    return Export(new, len(releases), pulls.total, kept + pulls.kept, downloads.lacking)

@@ -44,6 +44,7 @@ from node.common.text.import_source import creation_key, source_digest
 from node.importing.events import expected_events, hooks_of, review_events
 from node.importing.large_files import collect
 from node.importing.lfsconfig import redirects_in, warnings_about
+from node.importing.numbers import continue_above, last_in
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
 from node.importing.report import Report, announce_losses, divergence
@@ -89,6 +90,8 @@ class Job:
     ``None`` leaves a setting unchanged."""
     public: bool | None = None
     archived: bool | None = None
+    last_issue: int = 0
+    """The highest number of an issue at the source, if its API has told."""
     allow_unrelated: bool = False
     """Whether to write to an existing repository even if it does not seem to come from this
     source."""
@@ -155,6 +158,8 @@ class _Import:
         self._limits = PushLimits()
         self._format = ObjectFormat.SHA1
         self._sender: Sender | None = None
+        self._last_number = 0
+        """The highest number of an issue or a pull request at the source."""
         self._earlier: RemainingWork | None = None
         """What an earlier run has left unfinished."""
         self._record = RunRecord(url, self._repository, source_digest(source.url))
@@ -164,6 +169,7 @@ class _Import:
         was_kept = self._folder.keep
         self._folder.keep = True
         listing = self._source.listing()
+        self._last_number = max(self._job.last_issue, last_in(listing))
         # Validate the source's refs before creating the repository.
         selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
         candidates = (self._job.head, branch_in(listing))
@@ -324,6 +330,8 @@ class _Import:
             )
 
         warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
+        if there:  # any write would fix the object format of an empty repository
+            warnings += self._write_last_number()
         warnings += self._write_settings()
         self._record.remove()
         return Report(
@@ -343,6 +351,13 @@ class _Import:
             warnings=warnings,
             problem=divergence(self._name, differing) if differing else problem,
         )
+
+    def _write_last_number(self) -> list[str]:
+        """Returns the warnings."""
+        if not self._last_number:
+            return []
+        level = self._limits.get("level", LOWEST)
+        return continue_above(self._url, self._repository, self._last_number, level)
 
     def _write_settings(self) -> list[str]:
         """Applies the job's settings, and returns the warnings."""

@@ -35,6 +35,15 @@ class Release:
 
 
 @dataclass
+class Pull:
+    title: str
+    head: str
+    base: str
+    state: str = "open"
+    comments: dict[int, str] = field(default_factory=dict)
+
+
+@dataclass
 class Repository:
     number: int
     """Identifies the repository across renames. A restored copy gets a new number."""
@@ -49,6 +58,7 @@ class Repository:
     """The content of the large files that were uploaded without a pointer."""
     statuses: dict[Commit, Statuses] = field(default_factory=dict)
     releases: dict[int, Release] = field(default_factory=dict)
+    pulls: dict[int, Pull] = field(default_factory=dict)
     latest_release: int | None = None
     """The release that was explicitly made the latest, until another write can change that."""
     settings: dict[str, Any] = field(default_factory=dict)
@@ -74,7 +84,7 @@ class Repository:
     @property
     def _content(self):
         statuses = {commit: each.latest for commit, each in self.statuses.items()}
-        return self.head, self.refs, self.releases, self.orphans, statuses
+        return self.head, self.refs, self.releases, self.orphans, statuses, self.pulls
 
     @property
     def commits(self):

@@ -107,6 +107,7 @@ TABLE = {
     ("GET", "/-/quotas/{owner}"): ANYBODY | {"reader": NO, "rival": NO},
     ("GET", "/repos/{owner}/{repo}/access"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/protection"): ADMINS,
+    ("GET", "/repos/{owner}/{repo}/reviews"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep"): READERS,
     ("POST", "/repos/{owner}/{repo}/sweep"): ADMINS,
     ("GET", "/repos/{owner}/{repo}/sweep-preview"): ADMINS,

@@ -3,7 +3,7 @@
 from functools import partial
 
 from api.authorization import Needs, On
-from api.github.pulls import comments, requests, reviews
+from api.github.pulls import comments, numbers, requests, reviews
 from api.web.addresses import ADMIN, FETCH, WRITE
 from node.access.rules import Right
 
@@ -17,6 +17,7 @@ _IN_CONVERSATION = "/issues/comments/{comment:int}"
 ROUTES = (
     ("GET", "/pulls", FETCH, requests.index),
     ("POST", "/pulls", WRITE, requests.create),
+    ("PUT", "/pulls/last_number", ADMIN, numbers.skip),
     ("GET", _PULL, FETCH, requests.show),
     ("PATCH", _PULL, WRITE, requests.update),
     ("GET", _PULL + "/commits", FETCH, partial(requests.contents, "commits_ahead")),

@@ -50,7 +50,7 @@ from node.client.writes import settled, write
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
-from node.protocol.model.metadata_refs import feature_of, is_metadata
+from node.protocol.model.metadata_refs import is_metadata, refusal_to_restore
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
@@ -411,7 +411,7 @@ class Rebuild:
         metadata = list(filter(is_metadata, wanted.refs))
         if metadata:
             level = self._source.level()
-            refusal = feature_of(metadata).refusal("restoring its statuses and releases", level)
+            refusal = refusal_to_restore(metadata, level)
             if refusal:
                 raise CommandError(refusal)
 

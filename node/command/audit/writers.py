@@ -116,16 +116,19 @@ class Csv:
         csv.writer(sys.stdout).writerow(FIELDS)
 
     def line(self, line: Line) -> None:
-        values = (line.get(field) for field in FIELDS)
-        cells = [
-            "" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value)))
-            for value in values
-        ]
-        quoted = any(";" in cell for cell in cells)
-        writer = csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL)
-        writer.writerow(cells)
+        write_csv_row(line.get(field) for field in FIELDS)
 
     def end(
         self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
     ) -> None:
         pass
+
+
+def write_csv_row(values: Iterable[object]) -> None:
+    """Prints one row, in which a spreadsheet finds no formula."""
+    cells = [
+        "" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value))) for value in values
+    ]
+    quoted = any(";" in cell for cell in cells)
+    writer = csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL)
+    writer.writerow(cells)

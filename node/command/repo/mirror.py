@@ -13,6 +13,7 @@ from node.client.wording import counted
 from node.command.options import ById, NodeUrl
 from node.command.output import Output
 from node.exporting.large_files import Lack
+from node.exporting.pulls import PULLS
 from node.exporting.releases import RELEASES
 from node.exporting.repository import export_repository
 
@@ -52,8 +53,8 @@ def mirror(
         ),
     ] = False,
 ) -> None:
-    """Create or update a local bare mirror of a repository, with its default branch, large files
-    and releases.
+    """Create or update a local bare mirror of a repository, with its default branch, large files,
+    releases and pull requests.
 
     To take everything with you, run: gitquorum repo mirror --all FOLDER. It saves every repository
     and wiki, and lists what it leaves out. If it is interrupted, run it again.
@@ -86,11 +87,15 @@ def _mirror_one(
 ) -> None:
     repository = repository_name(name)
     target = folder or Path(f"{repository.name}.git")
-    new, releases, kept, lacking = export_repository(url, repository, target, output, local=local)
+    new, releases, pulls, kept, lacking = export_repository(
+        url, repository, target, output, local=local
+    )
 
     lines = [f"{'mirrored' if new else 'updated'} {name}: {target}"]
     if releases:
         lines.append(f"it has {counted(releases, 'release')} in {target / RELEASES}")
+    if pulls:
+        lines.append(f"it has {counted(pulls, 'pull request')} in {target / PULLS}")
     if kept:
         lines.append("it keeps these, which the cluster no longer shows:")
         lines += (f"  {path}" for path in kept)
@@ -99,6 +104,7 @@ def _mirror_one(
         "folder": str(target),
         "new": new,
         "releases": releases,
+        "pull_requests": pulls,
         "kept": list(map(str, kept)),
     }
     _report(result, "\n".join(lines), lacking, output, accepted=missing_files)

@@ -36,6 +36,7 @@ def _as_json(outcome: Outcome) -> dict[str, Any]:
             "new": each.new,
             "large_files": each.large_files,
             "releases": each.releases,
+            "pull_requests": each.pull_requests,
             "missing_files": list(each.lacking),
             "unlisted_files": each.unlisted_files,
         }
@@ -56,6 +57,8 @@ def _lines(outcome: Outcome) -> Iterator[str]:
     files = counted(sum(each.large_files for each in outcome.saved), "large file")
     releases = counted(sum(each.releases for each in outcome.saved), "release")
     yield f"saved {repositories} in {outcome.folder}, with {files} and {releases}"
+    if pulls := sum(each.pull_requests for each in outcome.saved):
+        yield f"saved {counted(pulls, 'pull request')}"
     sections = {
         "left out": outcome.left_out,
         "left in the trash (a cluster admin can save one with repo mirror --id ID)": [

@@ -22,6 +22,7 @@ from node.importing.events import Events, expected_events, hooks_of
 from node.importing.hosts import states, topics
 from node.importing.hosts.api import AFTER_ERROR, SourceApi
 from node.importing.hosts.listing import Host
+from node.importing.hosts.numbers import last_issue
 from node.importing.hosts.plan import Move
 from node.importing.hosts.releases.copier import Copier
 from node.importing.repository import Job, import_repository, pruned_refs
@@ -91,6 +92,7 @@ class Mover:
                 archived=move.hosted.archived,
             )
 
+        job = replace(job, last_issue=last_issue(self._api, self._host, move))
         report = import_repository(self._url, job, reporter)
         move.report = report
         if report.written or report.deleted or report.uploaded or not found.ok:

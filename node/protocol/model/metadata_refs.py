@@ -41,6 +41,13 @@ def feature_of(refs: Collection[str]) -> Feature:
     return Feature.RELEASE_TREES if TREE_LEVEL_REF in refs else Feature.METADATA
 
 
+def refusal_to_restore(refs: Collection[str], level: int) -> str:
+    """Returns why a cluster at this level cannot take these metadata refs, or an empty string."""
+    feature = feature_of(refs)
+    what = "pull requests" if feature is Feature.PULL_REQUESTS else "statuses and releases"
+    return feature.refusal(f"restoring {what}", level)
+
+
 def count_without_metadata(refs: RefTable) -> int:
     return len(refs) - int(refs.folders.get(RefName(METADATA_PREFIX.removesuffix("/")), 0))
 

@@ -168,7 +168,7 @@ def _stale(update: RefUpdate, current: Ref | None) -> str:
         return Reason.REF_ABSENT.sentence()
     # Readers see this reason, and must not learn the ref's value.
     if update.ref.startswith(f"{HIDDEN_PREFIX}metadata/"):
-        return "another node has written statuses or releases first"
+        return "another node has written statuses, releases or pull requests first"
     if update.old == ZERO_OID:
         return Reason.REF_EXISTS.sentence(current.oid[:10])
     return Reason.REF_MOVED.sentence(

@@ -3,6 +3,7 @@
 from dataclasses import dataclass
 
 from node.replica.history import HistoryReader
+from node.replica.old_records import OldRecords
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
@@ -10,8 +11,10 @@ from node.service.metadata.store import MetadataStore
 from node.service.pulls.merging import Merges
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader
+from node.service.pulls.report import ReviewReport
 from node.service.pulls.requests import Requests
 from node.service.pulls.reviews import Reviews
+from node.service.pulls.rule_history import RuleHistory
 from node.service.pulls.store import PullStore
 from node.service.pulls.writes import PullWriter
 from node.service.read.reads import Reads
@@ -25,12 +28,14 @@ class PullService:
     requests: Requests
     reviews: Reviews
     merges: Merges
+    report: ReviewReport
 
 
 def pull_service(
     env: Environment,
     storage: Storage,
     history: HistoryReader,
+    old_records: OldRecords,
     reads: Reads,
     metadata: MetadataStore,
     pushes: ClientPushes,
@@ -47,4 +52,5 @@ def pull_service(
         requests=Requests(reader, writer, pushers, access),
         reviews=Reviews(store, writer, access),
         merges=Merges(reader, writer, pushes, statuses, access),
+        report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
     )

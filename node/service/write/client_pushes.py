@@ -19,8 +19,8 @@ from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.metadata_refs import (
     METADATA_PREFIX,
     RESTORE_OPTION,
-    feature_of,
     is_metadata,
+    refusal_to_restore,
     shown_updates,
 )
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
@@ -228,8 +228,7 @@ class RestorePusher(Pusher):
     def select(
         self, commands: Sequence[Command], level: int
     ) -> tuple[Sequence[RefUpdate], Refusals]:
-        feature = feature_of([command.ref for command in commands])
-        reason = feature.refusal("restoring statuses and releases", level)
+        reason = refusal_to_restore([command.ref for command in commands], level)
         if not reason and not all(map(_creates_metadata, commands)):
             reason = (
                 f"a push with the option {RESTORE_OPTION.decode()} may only create refs below "

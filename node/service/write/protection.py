@@ -197,7 +197,7 @@ class Protector:
             if not await is_restoring():
                 reason = (
                     "the owner has rules, so only an unfinished gitquorum restore may write saved "
-                    "statuses and releases"
+                    "statuses, releases and pull requests"
                 )
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 

@@ -16,7 +16,7 @@ COMMIT_BYTES = 300
 def push_commit(s, *, is_large=False, main=False, may_be_stale=True):
     name, repository = s.repository()
     ref = s.pick(BRANCHES) if repository.refs and not main else repository.head
-    return _push_onto(
+    return push_onto(
         s,
         name,
         ref,
@@ -35,7 +35,7 @@ def push_large_file(s):
 def force_push(s):
     name, repository = with_commits(s)
     ref = s.pick(ref for ref in BRANCHES if ref in repository.refs)
-    _push_onto(s, name, ref, repository.refs[ref].parent, is_large=s.chance(0.3))
+    push_onto(s, name, ref, repository.refs[ref].parent, is_large=s.chance(0.3))
 
 
 @rule(2, writes=True)
@@ -71,7 +71,7 @@ def with_commits(s):
     return s.repository()
 
 
-def _push_onto(s, name, ref, parent, *, is_large, may_be_stale=True):
+def push_onto(s, name, ref, parent, *, is_large, may_be_stale=True):
     content = s.rng.randbytes(s.pick((40, 2000, 20_000)))
     commit = Commit(
         next(s.numbers), parent, content, is_large, prefix="aa" if s.chance(0.9) else ""

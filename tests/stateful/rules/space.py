@@ -9,6 +9,7 @@ import time
 
 from tests.stateful.model import DAY_S, REQUEST_BYTES
 from tests.stateful.rules import (
+    pulls,
     refs,
     releases,
     repository_check,
@@ -75,6 +76,7 @@ def content_bytes(repository):
     size_bytes = sum(len(commit.content) + refs.COMMIT_BYTES for commit in repository.commits)
     size_bytes += sum(each.size_bytes for each in repository.statuses.values())
     size_bytes += sum(map(len, repository.orphans))
+    size_bytes += sum(map(pulls.size_of, repository.pulls.values()))
     for release in repository.releases.values():
         size_bytes += len(release.fields["body"]) + releases.OVERHEAD_BYTES
         size_bytes += sum(

@@ -35,6 +35,7 @@ ROWS = (
     (WRITERS, "PUT", f"{PULL}/merge {PULL}/update-branch"),
     (WRITERS, "DELETE", f"{PULL}/requested_reviewers"),
     (ADMINS, "PUT", f"{PULL}/reviews/{{review}}/dismissals"),
+    (ADMINS, "PUT", "~/pulls/last_number"),
     (EVERYBODY, "GET", "/ /meta /rate_limit /repositories/{id}"),
     (ANYBODY, "POST", "/graphql"),
     (ANYBODY, "GET", "/user /user/repos /user/orgs"),

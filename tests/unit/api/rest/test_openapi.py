@@ -84,6 +84,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", f"{one}/deletion-preview"),
         ("GET", f"{one}/history"),
         ("GET", f"{one}/reflog"),
+        ("GET", f"{one}/reviews"),
         ("POST", f"{one}/restore-ref"),
         ("POST", f"{one}/commits"),
         ("GET", "/transactions/{transaction_id}"),

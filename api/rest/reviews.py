@@ -1,0 +1,120 @@
+"""``/repos/{owner}/{repo}/reviews``: how each move of a branch was reviewed."""
+
+from math import isinf
+from typing import Annotated
+
+import msgspec
+from fastapi import Query, Request, Response
+
+from api.authorization import client_of
+from api.problems import problem
+from api.rest.access import BeforeTime, FromTime
+from api.rest.answers import TaggedRoute, answer, at, link_next, time_text
+from api.rest.openapi import READ_PROBLEMS, documented
+from api.rest.parameters import Cursor, Name, read_cursor, write_cursor
+from api.rest.router import RestRouter
+from node.answers.reviews import MergedStatus, ReviewRow, ReviewRows
+from node.common.period import Period
+from node.facade import Service
+from node.protocol.model.ids import ZERO_OID
+from node.protocol.model.times import END_MS
+from node.service.pulls import report
+from node.service.pulls.reads import tip_of
+from node.service.read.reads import Consistency
+
+Branch = Annotated[
+    str | None,
+    Query(min_length=1, max_length=1024, description="The default branch, if it is omitted."),
+]
+
+
+class ReviewRoutes:
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
+        self.router.add(
+            "GET",
+            "/repos/{owner}/{repo}/reviews",
+            self.show,
+            "listReviews",
+            documented(
+                {200: ReviewRows},
+                ("bad-name", "repository-absent", *READ_PROBLEMS),
+                headers={200: ("Link",)},
+            ),
+            query=["branch", "from", "before", "cursor"],
+        )
+
+    async def show(
+        self,
+        request: Request,
+        name: Name,
+        branch: Branch = None,
+        start: FromTime = None,
+        before: BeforeTime = None,
+        cursor: Cursor = None,
+    ) -> Response:
+        """List the moves of a branch with their reviews, and the times at which no rule required an
+        approval. Only all pages together are a proof."""
+        period = Period.of(start, before)
+        if period.since_ms >= period.until_ms:
+            raise problem("invalid-request", "from must be earlier than before.")
+        position = _position(cursor)
+        access = self._service.access
+        client = client_of(access, request.state.who, request.scope)
+        register = await self._service.reads.read(name, Consistency.LINEARIZABLE, client=client)
+        branch = (branch or register.head).removeprefix("refs/heads/")
+        asked = report.Question(register, branch, period, client)
+        page = await self._service.pulls.report.page(asked, position)
+
+        following = write_cursor(msgspec.json.encode(page.next).decode()) if page.next else None
+        shown = ReviewRows(
+            repo_id=access.state.lists.shown(register),
+            branch=branch,
+            tip=tip_of(register, branch),
+            rows=list(map(_shown, page.rows)),
+            next=following,
+        )
+        if following is None:
+            return answer(shown)
+        times = {"from": time_text(start), "before": time_text(before)}
+        return answer(shown, headers=link_next(request, branch=branch, cursor=following, **times))
+
+
+def _position(cursor: str | None) -> report.Cursor | None:
+    if cursor is None:
+        return None
+    try:
+        return msgspec.json.decode(read_cursor(cursor), type=report.Cursor)
+    except msgspec.DecodeError as error:
+        detail = "The cursor is not valid. Use a cursor from an earlier response."
+        raise problem("invalid-request", detail) from error
+
+
+def _shown(row: report.Row) -> ReviewRow:
+    pull = row.pull
+    evidence = pull.evidence if pull else None
+    return ReviewRow(
+        finding=row.finding.value,
+        at=_time(row.at_ms),
+        until=_time(row.until_ms),
+        version=row.version,
+        old=None if row.old == ZERO_OID else row.old,
+        new=None if row.new == ZERO_OID else row.new,
+        by=row.by or None,
+        request=pull.number if pull else None,
+        title=pull.title if pull else None,
+        author=pull.author if pull else None,
+        pushers=list(pull.pushers if pull else ()),
+        approvers=list(evidence.approvers if evidence else ()),
+        approvals_required=evidence.approvals_required if evidence else None,
+        statuses=[
+            MergedStatus(context=each.context, state=each.state, reporter=each.reporter)
+            for each in (evidence.statuses if evidence else ())
+        ],
+        detail=row.detail,
+    )
+
+
+def _time(at_ms: float | None) -> str | None:
+    return None if at_ms is None or isinf(at_ms) else at(int(min(max(at_ms, 0), END_MS)))

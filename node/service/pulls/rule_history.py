@@ -1,0 +1,305 @@
+"""Finds the times at which no rule required an approval on a branch.
+
+That depends on the repository's record, on its owner's record, and on its name, which says which
+records those are. The search starts from their present values, and undoes the changes of
+``gitquorum/access`` one by one. A rule for ``HEAD`` also depends on the default branch, which is in
+the repository's own history. A time that either history does not show is unknown.
+"""
+
+import asyncio
+from collections.abc import AsyncGenerator, Collection, Iterable, Iterator, Mapping, Sequence
+from contextlib import aclosing, suppress
+from enum import IntEnum
+from itertools import groupby
+from math import inf
+from typing import NamedTuple
+
+import msgspec
+
+from node.access.records import (
+    ACCESS_REPOSITORY,
+    RecordRefused,
+    Removed,
+    decode,
+    name_of,
+    protect_of,
+    tag_of,
+)
+from node.access.ref_patterns import lookup
+from node.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag
+from node.common.period import ALWAYS, Period, with_neighbors
+from node.ports.errors import HistorySkipped, RepositoryAbsent
+from node.protocol.model.change import ChangeKind, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import DEFAULT_HEAD, Register
+from node.replica.history import PAGE_MAX, HistoryReader
+from node.replica.old_records import OldRecords
+from node.service.access.authorizer import Access
+from node.service.read.reads import Consistency, Reads
+
+CHANGES_MAX = 262_144
+"""How many changes of one history a search reads."""
+BLOBS_AT_ONCE = 64
+
+
+class Cover(IntEnum):
+    """Whether a branch needs an approval. Of several rules, the highest value counts."""
+
+    NONE = 0
+    UNKNOWN = 1
+    IF_DEFAULT = 2
+    """Only a rule for ``HEAD`` requires one."""
+    REQUIRED = 3
+
+
+class Span(NamedTuple):
+    since_ms: float
+    until_ms: float
+    cover: Cover
+    by: str = ""
+    """Who began it."""
+
+
+class _Edit(NamedTuple):
+    """One request's changes to the tags of interest."""
+
+    version: int
+    at_ms: int
+    actor: str
+    old: Mapping[RefName, Oid]
+
+
+class _Facts(NamedTuple):
+    """What matters of one record or list entry."""
+
+    cover: Cover = Cover.NONE
+    name: str = ""
+    """A listed repository's name, or the name to which an owner was renamed."""
+
+
+_Values = Mapping[tuple[RefName, Oid], _Facts]
+
+
+class RuleHistory:
+    """Methods raise ``NodeError``."""
+
+    def __init__(
+        self, history: HistoryReader, old_records: OldRecords, reads: Reads, access: Access
+    ) -> None:
+        self._history = history
+        self._old_records = old_records
+        self._reads = reads
+        self._access = access
+
+    async def lapses(
+        self, register: Register, ref: RefName, period: Period, client: str
+    ) -> list[Span]:
+        """Returns the parts of the period whose cover is ``NONE`` or ``UNKNOWN``."""
+        spans = _within(period, await self._by_rules(register, ref, period.since_ms, client))
+        lapses = [each for each in spans if each.cover < Cover.IF_DEFAULT]
+        doubtful = [each for each in spans if each.cover is Cover.IF_DEFAULT]
+        if doubtful:
+            since_ms = min(each.since_ms for each in doubtful)
+            heads = await self._by_default_branch(register, ref, since_ms)
+            for span in doubtful:
+                parts = _within(Period(span.since_ms, span.until_ms), heads)
+                lapses += (each for each in parts if each.cover is not Cover.REQUIRED)
+        return lapses
+
+    async def _by_rules(
+        self, register: Register, ref: RefName, since_ms: float, client: str
+    ) -> list[Span]:
+        records = None
+        if not self._access.open:
+            with suppress(RepositoryAbsent):
+                records = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
+        if records is None:
+            return [Span(-inf, inf, Cover.NONE)]
+        await self._access.require_fresh()
+
+        repository = register.repository
+        listed = entry_tag(repository)
+        versions = await self._versions_since(records, since_ms)
+        names = {self._access.state.lists.name_of(repository).lower()}
+        # The first pass finds every former name, and a second one their records.
+        while True:
+            tags = {listed, *self._tags_of(names)}
+            edits, known_from_ms = await self._edits(records, versions, tags)
+            state = {tag: found.oid for tag in tags if (found := records.refs.get(tag))}
+            values = await self._values(records, state, edits, ref, client)
+            named = {each.name for (tag, _), each in values.items() if tag == listed}
+            named = {name or repository for name in named} or {repository}
+            if named <= names:
+                break
+            names |= named
+
+        steps = []
+        for edit in edits:
+            steps.append(Span(edit.at_ms, inf, _cover(repository, state, values), edit.actor))
+            state |= edit.old
+        steps.append(Span(known_from_ms, inf, _cover(repository, state, values)))
+        return _joined(steps)
+
+    def _tags_of(self, names: Iterable[str]) -> Iterator[RefName]:
+        for name in names:
+            yield tag_of(name)
+            yield from map(tag_of, self._access.state.all_names(name.partition("/")[0]))
+
+    async def _edits(
+        self, records: Register, versions: range, tags: Collection[RefName]
+    ) -> tuple[list[_Edit], float]:
+        """Returns the edits, newest first, and the time since which they are complete."""
+        edits = []
+        known_from_ms = inf
+        reached = versions.stop
+        async with aclosing(self._backward(records, versions)) as requests:
+            async for reached, _, request in requests:
+                known_from_ms = request.at_ms
+                old = {each.ref: each.old for each in request.updates if each.ref in tags}
+                if old:
+                    edits.append(_Edit(reached, request.at_ms, request.actor, old))
+        is_whole = reached == versions.start > records.deleted_at_version + 1
+        return edits, -inf if is_whole else known_from_ms
+
+    async def _values(
+        self,
+        records: Register,
+        present: Mapping[RefName, Oid],
+        edits: Sequence[_Edit],
+        ref: RefName,
+        client: str,
+    ) -> _Values:
+        versions = dict.fromkeys(present.items(), records.position.version)
+        versions |= {pair: edit.version for edit in edits for pair in edit.old.items()}
+        pairs = [pair for pair in versions if pair[1] != ZERO_OID]
+        values = {}
+        for at in range(0, len(pairs), BLOBS_AT_ONCE):
+            batch = pairs[at : at + BLOBS_AT_ONCE]
+            wanted = {oid: versions[tag, oid] for tag, oid in batch}
+            blobs = await self._old_records.blobs(records, wanted, client)
+            values |= await asyncio.to_thread(_decoded, batch, blobs, ref)
+        return values
+
+    async def _by_default_branch(
+        self, register: Register, ref: RefName, since_ms: float
+    ) -> list[Span]:
+        """History has only the new default branch. So if that has changed since ``since_ms``, the
+        search goes on to the change before."""
+
+        def cover(head: RefName) -> Cover:
+            return Cover.REQUIRED if head == ref else Cover.NONE
+
+        first = (await self._versions_since(register, since_ms)).start
+        steps: list[Span] = []
+        known_from_ms = inf
+        async with aclosing(self._backward(register, all_versions(register))) as requests:
+            async for version, kind, request in requests:
+                if version < first and not steps:
+                    return [Span(-inf, inf, cover(register.head))]
+                known_from_ms = request.at_ms
+                head = request.head or (DEFAULT_HEAD if kind is ChangeKind.CREATE else None)
+                if head:
+                    steps.append(Span(request.at_ms, inf, cover(head), request.actor))
+                if head and version < first:
+                    break
+        return _joined(steps or [Span(known_from_ms, inf, cover(register.head))])
+
+    async def _versions_since(self, register: Register, since_ms: float) -> range:
+        found = await versions_of(self._history, register, Period(since_ms))
+        return range(found.start, register.position.version + 1)
+
+    async def _backward(
+        self, register: Register, versions: range
+    ) -> AsyncGenerator[tuple[int, ChangeKind, Request], None]:
+        """Yields the requests, newest first. It ends early at a gap, and at ``CHANGES_MAX``."""
+        found = self._history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
+        with suppress(HistorySkipped):
+            async with aclosing(found) as entries:
+                async for entry in entries:
+                    change = entry.change
+                    for request in reversed(change.requests):
+                        yield change.base.version + 1, change.kind, request
+
+
+def all_versions(register: Register) -> range:
+    return range(register.deleted_at_version + 1, register.position.version + 1)
+
+
+async def versions_of(history: HistoryReader, register: Register, period: Period) -> range:
+    """Returns one range with the period's changes and their neighbors. It has all versions if the
+    search cannot be sure."""
+    versions = all_versions(register)
+    if period == ALWAYS:
+        return versions
+    try:
+        search = await history.search(register, period)
+    except HistorySkipped:
+        return versions
+    spans = with_neighbors(search.spans, versions)
+    return range(spans[0].start, spans[-1].stop) if spans and not search.notes else versions
+
+
+def _decoded(
+    pairs: Iterable[tuple[RefName, Oid]], blobs: Mapping[Oid, bytes], ref: RefName
+) -> _Values:
+    return {(tag, oid): _facts(tag, blobs.get(oid, b""), ref) for tag, oid in pairs}
+
+
+def _facts(tag: RefName, blob: bytes, ref: RefName) -> _Facts:
+    try:
+        if tag.startswith(ENTRY_PREFIX):
+            listing = decode_entry(blob).listing
+            if listing is None:
+                return _Facts()
+            # Nothing can be pushed to a repository in the trash, or during its recovery.
+            return _Facts(Cover.NONE if listing.state == "live" else Cover.REQUIRED, listing.key)
+        record = decode(name_of(tag), blob)
+    except (msgspec.DecodeError, RecordRefused):
+        return _Facts(Cover.UNKNOWN)
+    if isinstance(record, Removed):
+        return _Facts(name=record.renamed_to)
+    patterns = [pattern for pattern, rule in protect_of(record).items() if rule.approvals]
+    if lookup({pattern: "yes" for pattern in patterns if pattern != "HEAD"})(ref):
+        return _Facts(Cover.REQUIRED)
+    return _Facts(Cover.IF_DEFAULT if "HEAD" in patterns else Cover.NONE)
+
+
+def _cover(repository: str, state: Mapping[RefName, Oid], values: _Values) -> Cover:
+    def facts(tag: RefName) -> _Facts:
+        return values.get((tag, state.get(tag, ZERO_OID)), _Facts())
+
+    listing = facts(entry_tag(repository))
+    if listing.cover is not Cover.NONE:
+        return listing.cover
+    name = listing.name or repository
+    owner = facts(tag_of(name.partition("/")[0]))
+    if owner.name:
+        owner = facts(tag_of(owner.name))
+    return max(facts(tag_of(name)).cover, owner.cover)
+
+
+def _joined(steps: Sequence[Span]) -> list[Span]:
+    """Ends each step, given newest first, where the next one begins. The time before them is
+    unknown. If a clock has gone back, the span is turned around, so that it is never lost."""
+    spans = []
+    until_ms = inf
+    for _, alike in groupby([*steps, Span(-inf, inf, Cover.UNKNOWN)], lambda each: each.cover):
+        *_, first = alike
+        if until_ms > -inf:
+            since_ms, later_ms = sorted((first.since_ms, until_ms))
+            spans.append(first._replace(since_ms=since_ms, until_ms=later_ms))
+        until_ms = first.since_ms
+    return spans
+
+
+def _within(period: Period, spans: Iterable[Span]) -> list[Span]:
+    """Cuts the spans to the period. One that began and ended within a millisecond is kept."""
+    cut = []
+    for span in spans:
+        since_ms = max(span.since_ms, period.since_ms)
+        until_ms = min(span.until_ms, period.until_ms)
+        is_instant = span.since_ms == span.until_ms == since_ms < period.until_ms
+        if since_ms < until_ms or is_instant:
+            by = span.by if since_ms == span.since_ms else ""
+            cut.append(Span(since_ms, until_ms, span.cover, by))
+    return cut

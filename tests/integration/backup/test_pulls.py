@@ -1,0 +1,200 @@
+"""Pull requests stay with their repository wherever it goes, and with no other one."""
+
+import asyncio
+import json
+import re
+
+import pytest
+from structlog.testing import capture_logs
+
+from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
+from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.names import RepositoryName
+from node.service.read.reads import Consistency
+from tests.support.github import WEB, Api, files
+from tests.support.in_process.forwarding import forwarding_site, switch_off
+from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
+from tests.support.in_process.git_node import git
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.operator_terminal import OperatorTerminal
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.pulls import ROLES, Team
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.slow
+in_both_hashes = pytest.mark.parametrize("object_format", ["sha1", "sha256"])
+
+
+async def reviewed(here, shell, object_format="sha1"):
+    """Returns a team that has merged #1, and is discussing #2."""
+    t = Team(here, {name: (await here.account(name)).token for name in ROLES})
+    await shell.run(f"repo create {WEB} --object-format {object_format}")
+    await here.edit({WEB: {"grants": ROLES}})
+    await t.bob("POST", f"/repos/{WEB}/commits", files({"text": "1\n"}, branch="main"))
+    await t.protect(approvals=1)
+    await t.propose("one")
+    await t.dave("POST", f"statuses/{await t.tip('one')}", {"state": "success"})
+    await t.land(1, "squash")
+    await t.propose("two")
+    await t.review(2, comments=[{"path": "two", "line": 1, "body": "Why?"}])
+    await t.rita("POST", "issues/2/comments", {"body": "Thanks"}, 201)
+    return t
+
+
+async def said(shell, name=WEB):
+    """Returns what people have written in a repository's requests."""
+
+    async def read(path):
+        answer = await shell.rest("GET", f"/api/v3/repos/{name}/{path}")
+        assert answer.ok, answer
+        return answer.body
+
+    found = []
+    for pull in await read("pulls?state=all"):
+        found.append((pull["title"], pull["state"], pull["head"]["sha"], pull["merge_commit_sha"]))
+        for path in ("pulls/{}/reviews", "pulls/{}/comments", "issues/{}/comments"):
+            texts = await read(path.format(pull["number"]))
+            found += [(each["id"], each["user"]["login"], each["body"]) for each in texts]
+    return found
+
+
+async def proof(shell, name=WEB):
+    return json.loads((await shell.run(f"repo reviews {name} --json", code=1)).out)["rows"]
+
+
+def check_kept_evidence(before, after, cause):
+    (merge,) = (row for row in before if row["request"])
+    (kept,) = (row for row in after if row["request"])
+    assert merge["approvers"] == ["carol"]
+    assert merge["statuses"]
+    assert kept | {"at": None} == merge | {"at": None, "version": None}
+    unknown = [row["detail"] for row in after if row["finding"] == "unknown"]
+    assert len(unknown) == 2
+    assert all(cause in detail for detail in unknown)
+    assert "pushed" not in {row["finding"] for row in after}
+
+
+@in_both_hashes
+async def test_requests_survive_a_rename_the_trash_and_a_restore(
+    tmp_path, capsys, monkeypatch, object_format
+):
+    saved = tmp_path / "saved"
+    async with site(tmp_path / "old") as here, terminal(here, capsys) as shell:
+        t = await reviewed(here, shell, object_format)
+        texts = await said(shell)
+        assert len(texts) == 6
+        rows = await proof(shell)
+        await shell.run(f"repo rename {WEB} acme/shop")
+        await shell.run("repo delete acme/shop --yes")
+        await shell.run(f"repo undelete acme/shop --as {WEB}")
+        assert (await said(shell), await proof(shell)) == (texts, rows)
+        await shell.run(f"backup {saved}")
+
+    async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
+            refusal = (await shell.run(f"restore {saved} --only {WEB}", code=1)).err
+        assert "restoring pull requests" in refusal
+        assert "upgrade finalize" in refusal
+        await shell.run(f"repo show {WEB}", code=3)
+
+        await shell.run(f"restore {saved} --trust-names")
+        assert await said(shell) == texts
+        check_kept_evidence(rows, await proof(shell), "restore")
+        t = Team(here, t.tokens)
+        await t.merge(2)
+        assert await t.propose("three") == 3
+        assert [row["request"] for row in await proof(shell) if row["approvers"]] == [1, 2]
+
+
+@in_both_hashes
+async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
+    tmp_path, capsys, object_format
+):
+    with capture_logs():
+        async with forwarding_site(tmp_path, node_ids(5)) as here:
+            token = (await here.account("root", admin=True)).token
+            shell = OperatorTerminal(here, A, token, capsys)
+            await reviewed(here, shell, object_format)
+            outsider, (*dead, survivor) = await here.places(WEB)
+            shell = OperatorTerminal(here, outsider, token, capsys)
+            texts = await said(shell)
+            rows = await proof(shell)
+            await Api(here, survivor, token).get("pulls")
+            await switch_off(here, dead)
+            for node in dead:
+                await shell.run(f"node drain {node}")
+            shown = (await shell.run(f"repo where {WEB}")).out
+            await shell.run(re.search("gitquorum (repo recover .*)", shown)[1])
+            await here.cluster.rebalanced(outsider, 60)
+
+            voters = (await shell.rest("GET", f"/repos/{WEB}/voters")).body
+            assert outsider in json.dumps(voters), "it reads the copy that has moved to it"
+            assert await said(shell) == texts
+            check_kept_evidence(rows, await proof(shell), "recovery")
+
+
+@in_both_hashes
+async def test_a_collection_keeps_requests_and_removes_deleted_texts_and_replaced_heads(
+    tmp_path, capsys, object_format
+):
+    async with site(tmp_path, **SOON) as here, terminal(here, capsys) as shell:
+        t = await reviewed(here, shell, object_format)
+        texts = await said(shell)
+        comment = (await t.bob("POST", "issues/2/comments", {"body": "SECRET 1"}, 201)).json
+        await t.bob("DELETE", f"issues/comments/{comment['id']}")
+        head = await t.tip("two")
+        await t.write("two", "key", "SECRET 2\n")
+        await t.bob("PATCH", "pulls/2", {"body": "SECRET 3"})
+        await t.bob("PATCH", "git/refs/heads/two", {"sha": head, "force": True})
+        await t.bob("PATCH", "pulls/2", {"body": "Fine"})
+        await t.bob("DELETE", "git/refs/heads/one")
+
+        def secrets():
+            folder = here.cluster[A].store.path(WEB)
+            objects = git("cat-file", "--batch-all-objects", "--batch", cwd=folder)
+            return set(re.findall(rb"SECRET \d", objects))
+
+        replica = await here.cluster[A].runtime.replicas.get(WEB)
+        await replica.write_out()
+        assert len(secrets()) == 3
+        assert (await shell.rest("POST", f"/repos/{WEB}/sweep", {"now": True})).ok
+        await until(lambda: not replica.register.marked_packs and not secrets(), 60, every_s=0.1)
+        assert await said(shell) == texts
+        assert [row["request"] for row in await proof(shell) if row["approvers"]] == [1]
+        await t.merge(2)
+
+
+async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        t = await reviewed(here, shell)
+        mirror = tmp_path / "web.git"
+        assert "2 pull requests" in (await shell.run(f"repo mirror {WEB} {mirror}")).out
+
+        def saved(number, folder=mirror):
+            return json.loads((folder / "pulls" / f"{number}.json").read_text())
+
+        assert saved(1)["merged_by"]["login"] == "bob"
+        assert [each["state"] for each in saved(2)["reviews"]] == ["APPROVED"]
+        assert [each["body"] for each in saved(2)["line_comments"]] == ["Why?"]
+        (comment,) = saved(2)["conversation"]
+        await t.rita("DELETE", f"issues/comments/{comment['id']}")
+        await t.rita("POST", "issues/1/comments", {"body": "Late"}, 201)
+        await shell.run(f"repo mirror {WEB} {mirror}")
+        assert [len(saved(number)["conversation"]) for number in (1, 2)] == [1, 0]
+        ran = await shell.run(f"repo mirror --all {tmp_path / 'all'} --json")
+        (everything,) = json.loads(ran.out)["repositories"]
+        assert saved(1, tmp_path / everything["folder"]) == saved(1)
+
+        objects = await asyncio.to_thread(
+            git, "cat-file", "--batch-all-objects", "--batch", cwd=mirror
+        )
+        assert b"Why?" not in objects
+        await shell.run(f"repo fork {WEB} acme/fork")
+        assert await said(shell, "acme/fork") == []
+        name = RepositoryName.parse("acme/fork")
+        fork = await here.service.reads.read(name, Consistency.LINEARIZABLE)
+        assert not any(ref.startswith(PULLS_PREFIX) for ref in fork.refs)
