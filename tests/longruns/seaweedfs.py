@@ -107,7 +107,7 @@ def check_backups(
     largest = max(objects, key=lambda each: each["Size"])
     assert decrypted(largest["Key"]) == files["file-0"]
     manifest = decrypted("git/backups/000003.json.age").partition(b"\n")[2]
-    assert json.loads(manifest)["format"] == 5
+    assert json.loads(manifest)["format"] == 6
     yield "the stock age decrypts a manifest, and a large file that was uploaded in parts"
 
     run("restore", *where, "--only", name, "--as", f"{name}-restored")

@@ -63,7 +63,7 @@ KEYS = "keys.json"
 SECRET_CHECK = "secret-check"
 OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix)
 """All that a backup folder may contain at its top level."""
-FORMAT_MAX = 5
+FORMAT_MAX = 6
 READS_AT_ONCE = 8
 
 _MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
@@ -259,8 +259,11 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 
 def format_at(level: int) -> int:
-    """Returns the format of the backups of a cluster at this level. Level 5 added none."""
-    return FORMAT_MAX if Feature.BACKUP_STORES.allowed_at(level) else min(level, 4)
+    """Returns the format of the backups of a cluster at this level. Levels 5 and 7 added none.
+    Format 6 has the layout of 5. It stops a program that would not know of its pull requests."""
+    if Feature.PULL_REQUESTS.allowed_at(level):
+        return FORMAT_MAX
+    return 5 if Feature.BACKUP_STORES.allowed_at(level) else min(level, 4)
 
 
 def marker_of(destination: Destination) -> str:

@@ -84,7 +84,7 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
     tmp_path, capsys, monkeypatch, object_format
 ):
     saved = tmp_path / "saved"
-    async with site(tmp_path / "old") as here, terminal(here, capsys) as shell:
+    async with site(tmp_path / "old", trash_days=7) as here, terminal(here, capsys) as shell:
         t = await reviewed(here, shell, object_format)
         texts = await said(shell)
         assert len(texts) == 6
@@ -94,6 +94,7 @@ async def test_requests_survive_a_rename_the_trash_and_a_restore(
         await shell.run(f"repo undelete acme/shop --as {WEB}")
         assert (await said(shell), await proof(shell)) == (texts, rows)
         await shell.run(f"backup {saved}")
+        assert json.loads((saved / "backups/000001.json").read_text())["format"] == 6
 
     async with site(tmp_path / "new") as here, terminal(here, capsys) as shell:
         with monkeypatch.context() as earlier:
@@ -129,12 +130,11 @@ async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
             await switch_off(here, dead)
             for node in dead:
                 await shell.run(f"node drain {node}")
-            shown = (await shell.run(f"repo where {WEB}")).out
-            await shell.run(re.search("gitquorum (repo recover .*)", shown)[1])
+            await shell.run(f"repo recover {WEB} --accept-loss")
             await here.cluster.rebalanced(outsider, 60)
 
             voters = (await shell.rest("GET", f"/repos/{WEB}/voters")).body
-            assert outsider in json.dumps(voters), "it reads the copy that has moved to it"
+            assert outsider in voters["voters"], "it reads the copy that has moved to it"
             assert await said(shell) == texts
             check_kept_evidence(rows, await proof(shell), "recovery")
 
@@ -160,7 +160,7 @@ async def test_a_collection_keeps_requests_and_removes_deleted_texts_and_replace
             objects = git("cat-file", "--batch-all-objects", "--batch", cwd=folder)
             return set(re.findall(rb"SECRET \d", objects))
 
-        replica = await here.cluster[A].runtime.replicas.get(WEB)
+        replica = await here.cluster[A].replica(RepositoryName.parse(WEB))
         await replica.write_out()
         assert len(secrets()) == 3
         assert (await shell.rest("POST", f"/repos/{WEB}/sweep", {"now": True})).ok
@@ -221,7 +221,7 @@ async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, ca
         await both.add()
         await both.reaches("current")
         for each, expected in ((both.here, True), (both.there, False)):
-            replica = await each.cluster[A].runtime.replicas.get(WEB)
+            replica = await each.cluster[A].replica(RepositoryName.parse(WEB))
             await replica.write_out()
             assert "refs/heads/topic" in replica.register.refs
             assert has_requests(each.cluster[A].store.path(WEB), replica.register) is expected

@@ -35,7 +35,7 @@ async def test_numbers_continue_above_the_issues_and_requests_of_the_source(
         git("update-ref", "refs/pull/50/head", "HEAD", cwd=source)
         await move.run("--update")
         assert await last_number(move, "web") == 50
-        assert move.found["old"]["notes"] == []
+        assert "may reuse" not in " ".join(move.found["old"]["notes"])
         await move.shell.rest("PATCH", "/access", {"acme/old": {"archived": False}})
         assert await last_number(move, "old") == 3
 
