@@ -20,7 +20,7 @@ from node.backup.folder.objects import lists_in
 from node.backup.folder.opening import reading
 from node.backup.folder.proof import saved_value
 from node.backup.folder.records import Missing
-from node.backup.restore.rights import saved_records
+from node.backup.restore.saved_rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter

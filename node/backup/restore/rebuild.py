@@ -112,7 +112,7 @@ class Rebuild:
         finish: Callable[[Order], object] | None,
     ) -> None:
         named = (
-            (rights.name_of(each), each)
+            (rights.saved.name_of(each), each)
             for each in backup.repositories
             if each not in backup.outposts
         )
@@ -141,7 +141,7 @@ class Rebuild:
         progress = Progress(self._reporter)
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
-            name = RepoId(self._order.new_name.lower() or self._rights.name_now(saved_name))
+            name = RepoId(self._order.new_name.lower() or self._rights.saved.name_now(saved_name))
             if name != saved_name and not self._order.new_name:
                 self._note_rename(saved_name, name)
             try:
@@ -171,7 +171,7 @@ class Rebuild:
         only = self._order.only
         for saved_name, key in self.ids.items():
             is_wanted = not is_system(saved_name) and (not only or saved_name in only)
-            name = self._rights.name_now(saved_name)
+            name = self._rights.saved.name_now(saved_name)
             found = self._source.named(name) if is_wanted else None
             if found and self._source.creation(found).restored_from == self._saved_digest(key):
                 self.own[name] = key

@@ -29,6 +29,7 @@ from node.backup.restore.report import Order, Report
 from node.backup.restore.restored import RestoredRepositories
 from node.backup.restore.rights import Rights
 from node.backup.restore.schedule import missing_schedule, restore_schedule
+from node.backup.restore.write_back import write_back
 from node.backup.source import Source
 from node.client import copies as listing
 from node.client.errors import CommandError, Exit
@@ -150,7 +151,7 @@ class RestoreRun:
         ]
         self.report.reserved.update(now(each.name) for each in wanted)
         absent = set(order.only).difference(
-            rights.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key
+            rights.saved.name_of(key) for key in backup.repositories if key != ACCESS_REPOSITORY.key
         )
         elsewhere = {now(each.name) for each in wanted} - {ACCESS_REPOSITORY.key}
         nowhere = absent - elsewhere
@@ -273,7 +274,10 @@ class RestoreRun:
             rights = self._from(earlier, skip=[ACCESS_REPOSITORY.key])
             if not order.only:
                 self._compare_accounts(number, rights)
-                if ACCESS_REPOSITORY.key in earlier.only and rights.relation(number) == "other":
+                if (
+                    ACCESS_REPOSITORY.key in earlier.only
+                    and rights.comparison.relation(number) == "other"
+                ):
                     command = Order(number, trust_names=True, accounts=True).command(self._folder)
                     self.report.left_out.append(
                         "the accounts and rights that a rollback had lost, so revoked access may "
@@ -322,7 +326,9 @@ class RestoreRun:
                 "add --trust-names",
                 Exit.USAGE,
             )
-        self.report.rights = rights.write_back(review)
+        self.report.rights = write_back(
+            self._source.url, backup, rights.saved, rights.comparison, review
+        )
         self._report_withheld(order.number, rights)
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found:
@@ -330,7 +336,7 @@ class RestoreRun:
         self.report.left_out += rights.left_out(set(), accounts=True)
 
     def _report_withheld(self, number: int, rights: Rights) -> None:
-        names = rights.withheld()
+        names = rights.comparison.withheld()
         if names:
             self.report.unconfirmed_rights.update(names)
             order = Order(number, trust_names=True, accounts=True)
@@ -445,7 +451,7 @@ class RestoreRun:
         """Reports the accounts and rights that this cluster has lost in a rollback."""
         if ACCESS_REPOSITORY.key in self.report.failed:
             return
-        relation = rights.relation(number)
+        relation = rights.comparison.relation(number)
         if relation in CONTINUING or relation == "other":
             return
 

@@ -24,7 +24,8 @@ from node.backup.folder.proof import value_of
 from node.backup.restore.identity import CONTINUING, Identity, Relation
 from node.backup.restore.protection import unfinished_restore
 from node.backup.restore.remainder import remainder, wanted_of
-from node.backup.restore.rights import Rights, saved_records
+from node.backup.restore.rights import Rights
+from node.backup.restore.saved_rights import saved_records
 from node.backup.save.succession import Succession
 from node.backup.source import Source
 from node.client.disk_map import DiskMap, disk_set
@@ -171,7 +172,7 @@ class Losses:
             if self._identity.continues(backup, ACCESS_REPOSITORY.key, served=True):
                 return None
             rights = Rights(self._source, self._folder, backup, self._identity)
-            return _REASONS.get(rights.relation(copy.number))
+            return _REASONS.get(rights.comparison.relation(copy.number))
         if restored := self._restored.get(copy.position.digest):
             is_finished = any(self._is_finished(key, backup, copy.repository) for key in restored)
             return None if is_finished else "unfinished"

@@ -245,7 +245,7 @@ _FIXES = (
         "unconfirmed-protection",
         "restore_unconfirmed_rights",
         "A repository keeps its rules even if the backup is unsure of its rights.",
-        rewritten(Rights, "__init__", ("source, self._wanted,", "source, {},")),
+        rewritten(Rights, "__init__", ("source, self.saved.wanted,", "source, {},")),
     ),
     _fix(
         "rename-during-restore",
