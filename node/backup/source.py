@@ -212,6 +212,15 @@ class Source:
                 yield msgspec.json.decode(line, type=Change)
                 since += 1
 
+    def history(self, repository: RepoId) -> Iterator[Change]:
+        """Yields all changes with this ID, even those of deleted repositories."""
+        since = 0
+        path = f"/{repository}/changes?limit=16"
+        while lines := self._find(f"{path}&since={since}", repository, Response.read):
+            for line in lines.splitlines():
+                yield msgspec.json.decode(line, type=Change)
+                since += 1
+
     def has_committed(self, repository: RepoId, position: Position) -> bool:
         """Whether the repository's history has this position, even if the repository was deleted
         later. The node must have served a snapshot of the repository first, because only that makes
@@ -227,13 +236,7 @@ class Source:
         versions = range(register.deleted_at_version, register.position.version)
         changes = (change for since in versions for change in self.changes(name, since, since + 1))
         change = next(change for change in changes if change.kind is ChangeKind.CREATE)
-        key = change.requests[0].key or ""
-        restored_from = ""
-        if key.startswith(RESTORE_KEY_PREFIX):
-            restored_from = key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
-        return Creation(
-            change.position.digest[:CREATION_DIGITS], restored_from, change.requests[0].parent
-        )
+        return creation_in(change)
 
     def copy(self, repository: RepoId, pack: PackRef, folder: BackupSet) -> bool:
         """Copies a pack and its index.
@@ -275,6 +278,15 @@ class Source:
             if answer.status not in (HTTPStatus.OK, HTTPStatus.NO_CONTENT):
                 raise refuse(answer.answer(), what)
             return read(answer)
+
+
+def creation_in(change: Change) -> Creation:
+    request = change.requests[0]
+    key = request.key or ""
+    restored_from = ""
+    if key.startswith(RESTORE_KEY_PREFIX):
+        restored_from = key.removeprefix(RESTORE_KEY_PREFIX).partition("-")[0]
+    return Creation(change.position.digest[:CREATION_DIGITS], restored_from, request.parent)
 
 
 def _store(parts: Sequence[tuple[int, str, str]], folder: BackupSet, answer: Response) -> bool:

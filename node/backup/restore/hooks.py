@@ -35,9 +35,9 @@ def following(
     records: Mapping[str, ShownRecord], names: Mapping[str, str], transferred: Collection[str]
 ) -> dict[str, ShownRecord]:
     """Returns the records, with the hooks as if they had existed while their repositories were
-    renamed. ``names`` maps saved names to present ones, or to an empty string if another repository
-    has taken the name. A hook follows a ``transferred`` repository only if a cluster admin has
-    created it. A hook that loses all its repositories is left out."""
+    renamed. ``names`` maps saved names to present ones, or to an empty string if the repository was
+    deleted or another has taken the name. A hook follows a ``transferred`` repository only if a
+    cluster admin has created it. A hook that loses all its repositories is left out."""
     result = dict(records)
     for name, hook in with_present_names(records, names).items():
         follows = hook["by"] == OPERATOR or records.get(hook["by"], {}).get("admin")

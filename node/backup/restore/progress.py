@@ -28,23 +28,31 @@ def number_to_finish(source: Source, folder: BackupSet) -> int | None:
         if state["taken_over_at"] and last.cluster_id == source.cluster_id:
             return None
     with suppress(Damaged):
-        if is_recorded(state, folder.manifest(backup_file(state["backup"]))):
+        if is_recorded(state, state["backup"], folder.manifest(backup_file(state["backup"]))):
             return state["backup"]
     return None
 
 
-def is_recorded(state: RestorationState | None, backup: Backup) -> bool:
-    if state is None or not state["backup"]:
+def is_unfinished(source: Source, number: int | None) -> bool:
+    """Whether a restore of this backup, or of any if ``number`` is ``None``, has yet to finish."""
+    state = restoration_at(source.url)
+    run = state.get("run") if state else None
+    return bool(state and run and not run["finished"] and number in (None, state["backup"]))
+
+
+def is_recorded(state: RestorationState | None, number: int, backup: Backup) -> bool:
+    """The time alone does not decide, because two backups may begin in the same second."""
+    if state is None or state["backup"] != number:
         return False
     return (state["cluster_id"], state["backup_at"]) == (backup.cluster_id, backup.at)
 
 
-def follows_another(state: RestorationState | None, backup: Backup) -> bool:
+def follows_another(state: RestorationState | None, number: int, backup: Backup) -> bool:
     """Whether the cluster may have rights from another backup of the same cluster."""
     if state is None or not state["backup"] or state["cluster_id"] != backup.cluster_id:
         return False
     run = state.get("run")
-    return not is_recorded(state, backup) or bool(run and run["follows_another"])
+    return not is_recorded(state, number, backup) or bool(run and run["follows_another"])
 
 
 def record_start(
@@ -60,13 +68,13 @@ def record_start(
     """Holds a new cluster back before anything is restored to it, because this may be a rehearsal.
     Returns the record."""
     state = restoration_at(source.url)
-    if rights.same_cluster or (state and state["backup"] == number and is_recorded(state, backup)):
+    if rights.same_cluster or is_recorded(state, number, backup):
         return state
     awaits_takeover = bool(state and state["awaits_takeover"])
     is_first = not (state and state["backup"])
     has_run = bool(state and "run" in state)
     is_announced = awaits_takeover and is_first  # by setup
-    is_switch = awaits_takeover and has_run and follows_another(state, backup)
+    is_switch = awaits_takeover and has_run and follows_another(state, number, backup)
     if not (is_announced or is_switch or rights.replaces_another):
         return state
 

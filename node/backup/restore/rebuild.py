@@ -142,6 +142,9 @@ class Rebuild:
         for done, saved_name in enumerate(names):
             progress.report(f"{done} of {len(names)} repositories")
             name = RepoId(self._order.new_name.lower() or self._rights.saved.name_now(saved_name))
+            if not name:
+                self._note_deletion(saved_name)
+                continue
             if name != saved_name and not self._order.new_name:
                 self._note_rename(saved_name, name)
             try:
@@ -172,7 +175,7 @@ class Rebuild:
         for saved_name, key in self.ids.items():
             is_wanted = not is_system(saved_name) and (not only or saved_name in only)
             name = self._rights.saved.name_now(saved_name)
-            found = self._source.named(name) if is_wanted else None
+            found = self._source.named(name) if is_wanted and name else None
             if found and self._source.creation(found).restored_from == self._saved_digest(key):
                 self.own[name] = key
 
@@ -269,6 +272,12 @@ class Rebuild:
     def _note_rename(self, name: RepoId, new_name: RepoId) -> None:
         self._report.left_out.append(
             f"{name}: it is now {new_name}; for a second copy, use --only {name} --as NAME"
+        )
+
+    def _note_deletion(self, name: RepoId) -> None:
+        command = Order(self._order.number, (name,)).command(self._folder)
+        self._report.left_out.append(
+            f"{name}: it was deleted after this restore had begun; to restore it, run: {command}"
         )
 
     def _unfinished(

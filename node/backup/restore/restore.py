@@ -124,7 +124,12 @@ class RestoreRun:
         self._reporter = reporter
         self._any_backup = any_backup
         self._identity = Identity(source, folder)
-        self._restored = RestoredRepositories(source, folder, self._identity, order.only)
+        continues = not (order.only or order.accounts) and progress.is_unfinished(
+            source, None if any_backup else order.number
+        )
+        self._restored = RestoredRepositories(
+            source, folder, self._identity, order.only, with_deleted=continues
+        )
         self._notes = Notes(folder)
         self._announced: set[int] = set()
         self._is_whole = False
@@ -168,7 +173,9 @@ class RestoreRun:
                 self._reporter,
                 chosen=not self._any_backup,
             )
-            self._covers_recorded = progress.is_recorded(self.report.restoration, backup)
+            self._covers_recorded = progress.is_recorded(
+                self.report.restoration, order.number, backup
+            )
             self._restore_schedule(backup)
         self._note(asked, request)
         self._restore(order, backup, rights, skip=absent)
@@ -183,7 +190,7 @@ class RestoreRun:
             if self.report.restored and rights.continues and not rights.is_new:
                 self._reporter.warning(_TOKENS_ARE_BACK)
             self._compare_accounts(order.number, rights)
-            is_second = progress.follows_another(self.report.restoration, backup)
+            is_second = progress.follows_another(self.report.restoration, order.number, backup)
             if is_second and not rights.same_cluster:
                 self._report_surplus(order.number, rights)
             if self._any_backup:

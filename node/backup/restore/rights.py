@@ -259,13 +259,15 @@ class Rights:
         A hook never passes to an owner or a repository that only shares a name."""
         strangers = without - self.saved.removed
 
-        def is_foreign(pattern: str) -> bool:
+        def is_withheld(pattern: str) -> bool:
             if pattern.partition("/")[0] in strangers:
                 return True
             if pattern in restored or pattern.endswith("*"):
                 return False
             found = self._source.named(RepoId(pattern))
-            return bool(found and not self._source.creation(found).restored_from)
+            if found is None:  # any repository could take the name before the saved one arrives
+                return pattern in self.saved.ids and not pattern.startswith(f"{SYSTEM}/")
+            return not self._source.creation(found).restored_from
 
         wanted, _ = possible_of(
             hooks.for_new_cluster(self.saved.wanted), restored - self.saved.unsure, without
@@ -273,7 +275,7 @@ class Rights:
         return {
             name: record
             for name, record in wanted.items()
-            if not any(map(is_foreign, record.get("repos", ())))
+            if not any(map(is_withheld, record.get("repos", ())))
             and (record.get("owned") or record.get("by") not in strangers)
         }
 

@@ -58,7 +58,7 @@ class SavedRights:
         self.ids: dict[str, RepoId] = {self.name_of(key): key for key in backup.repositories}
         found = restored.renamed(backup, self.owners) if restored else {}
         self.copies: dict[str, Renamed] = {self.name_of(key): each for key, each in found.items()}
-        """The saved repositories that were restored, and then renamed."""
+        """The saved repositories that were restored, and then renamed or deleted."""
         names_now = self._follow_copies()
         if moved is not None:
             self._move(*moved)
@@ -81,12 +81,13 @@ class SavedRights:
         return self.owners.repository(self._backup.key_of(key))
 
     def name_now(self, name: RepoId) -> RepoId:
-        """Returns the present name of the repository that was restored under this one."""
+        """Returns the present name of the repository that was restored under this one.
+        It is empty if that repository was deleted."""
         return self.copies[name].name if name in self.copies else name
 
     def _follow_copies(self) -> dict[str, str]:
         """Gives the saved records the names that their repositories have now, and returns those.
-        A record whose name one of these repositories has taken gets none."""
+        A record gets none if its repository was deleted, or if one of the others has its name."""
         names: dict[str, str] = {each.name: "" for each in self.copies.values()}
         names |= {name: each.name for name, each in self.copies.items()}
         self.records = _with_keys(self.records, names)

@@ -1,6 +1,7 @@
 """A second run of a restore reads from the cluster what the first one did."""
 
 import shutil
+from datetime import UTC, datetime
 from unittest.mock import patch
 
 import pytest
@@ -26,9 +27,14 @@ TARGET = "https://ci.example.org"
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
-    """Returns a folder with backup 1, and one that also has backup 2, which revokes access."""
+    """Returns a folder with backup 1, and one that also has backup 2, which revokes access.
+    Both backups have the same time."""
     top = tmp_path_factory.mktemp("original")
-    with operated(top / "node", hook_targets=(TARGET,)) as node:
+    with (
+        operated(top / "node", hook_targets=(TARGET,)) as node,
+        patch("node.backup.save.backup.datetime", wraps=datetime) as clock,
+    ):
+        clock.now.return_value = datetime.now(UTC)
         node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group"}})
         node.do("POST", "/repos", {"repo_id": "acme/draft"})
         rename(node, "acme/draft", APP)
@@ -159,3 +165,47 @@ def test_a_restore_that_began_below_level_8_is_finished_above_it(node, folders):
         restore_without_web(node, first)
     assert restore(node.url, first, Recorder())["restored"] == [WEB]
     assert "run" not in restoration_at(node.url)
+
+
+@pytest.mark.parametrize("permanent", ["false", "true"])
+def test_a_repository_that_was_deleted_between_two_runs_returns_only_on_request(
+    node, folders, permanent
+):
+    first, _ = folders
+    with outage_in(Rights, "_write"):
+        restore(node.url, first, Recorder())
+    rename(node, APP, "acme/shop")
+    node.do("DELETE", f"/repos/acme/shop?permanent={permanent}")
+
+    result = restore(node.url, first, Recorder())
+    assert names(node) == [WEB]
+    assert "hook:ci" not in records(node.url)
+    assert any(f"--number 1 --only {APP}" in each for each in result["left_out"])
+    assert restore(node.url, first, Recorder(), only=[APP])["restored"] == [APP]
+
+
+def test_a_repository_that_replaces_an_erased_one_is_left_alone(node, folders):
+    first, _ = folders
+    with outage_in(Rights, "_write"):
+        restore(node.url, first, Recorder())
+    node.do("DELETE", f"/repos/{APP}?permanent=true")
+    node.do("POST", "/repos", {"repo_id": APP})
+    assert restore(node.url, first, Recorder())["restored"] == []
+    assert not {APP, "hook:ci"} & records(node.url).keys()
+
+
+def test_a_finished_restore_brings_a_deleted_repository_back(node, folders):
+    first, _ = folders
+    restore(node.url, first, Recorder())
+    node.do("DELETE", f"/repos/{APP}")
+    assert restore(node.url, first, Recorder())["restored"] == [APP]
+
+
+def test_a_hook_waits_for_its_repository(node, folders):
+    first, _ = folders
+    with outage_in(Rebuild, "_one", lambda name, _: name == "acme/draft"):
+        restore(node.url, first, Recorder())
+    assert "bob" in records(node.url)
+    assert "hook:ci" not in records(node.url)
+    restore(node.url, first, Recorder())
+    assert records(node.url)["hook:ci"]["repos"] == [APP]

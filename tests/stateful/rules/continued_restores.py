@@ -95,21 +95,23 @@ def _restore_in_steps(s, folder, later, saved_names):
         writes = 1
         s.counts["(interrupted restores)"] += 1
         # A name that the restore has yet to create is taken in the uninterrupted cluster.
-        reserved = saved_names if len(s.listed()) < len(saved_names) else ()
-        made = _edit(s, s.pick((0, 1, 2)), reserved)
-        s.counts[MOVED] += any(path.endswith("/rename") for _, path, _ in made)
+        deleted = sum(method == "DELETE" for method, *_ in edits)
+        reserved = saved_names if len(s.listed()) + deleted < len(saved_names) else ()
+        made = _edit(s, s.pick((0, 1, 2)), reserved, deletes=True)
+        s.counts[MOVED] += any(path.endswith("/rename") for _, path, *_ in made)
         edits += made
         if events and s.chance(0.25):
             events.pop(0)()
     require(False, "the restore makes no progress")
 
 
-def _edit(s, count, reserved=()):
+def _edit(s, count, reserved=(), *, deletes=False):
     """Makes random edits, and returns their requests."""
     made = []
+    kinds = (_move, _move, _grant, _revoke, *([_delete] if deletes else []))
     for _ in range(count):
         with suppress(NoEffect):
-            request = s.pick((_move, _move, _grant, _revoke))(s, reserved)
+            request = s.pick(kinds)(s, reserved)
             s.must(*request)
             made.append(request)
     return made
@@ -121,6 +123,10 @@ def _move(s, reserved):
     names = (f"{owner}/{name}" for owner in GROUPS for name in SHORT_NAMES)
     new = s.pick(name for name in names if name not in listed and name not in reserved)
     return "POST", f"/repos/{s.pick(listed)}/rename", {"to": new}
+
+
+def _delete(s, _):
+    return "DELETE", f"/repos/{s.pick(s.listed())}?permanent={s.pick(('true', 'false'))}"
 
 
 def _grant(s, _):
@@ -147,8 +153,10 @@ def _versions(s):
 
 
 def _state(s):
-    """The cluster's own admin has other tokens in each cluster."""
+    """The cluster's own admin has other tokens in each cluster.
+    A hook whose only repository was deleted is not restored."""
     records = s.read("/access")["records"]
+    records = {name: each for name, each in records.items() if each.get("repos", True)}
     state = {f"the record {name}": each for name, each in records.items() if each and name != "ada"}
     for name in s.listed():
         refs = s.read(f"/repos/{name}/refs")["refs"]
