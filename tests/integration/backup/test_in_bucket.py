@@ -11,12 +11,14 @@ from unittest.mock import Mock, patch
 import pytest
 
 from node.backup import Destination, Keep, saved_keys, verify_backups, writing
+from node.backup.folder.opening import reading
+from node.backup.folder.proof import value_of
 from node.backup.prune.prune import remove_old
 from node.backup.restore.rebuild import Rebuild
 from node.backup.secrets import secrets_of
 from node.catalog.backup_schedules import FALLBACKS_MAX, Plan
 from node.catalog.restoration import Restoration
-from node.client.errors import Exit
+from node.client.errors import CommandError, Exit
 from node.client.records import records
 from node.client.rest import acting_with
 from node.client.restoration import record_restoration, record_takeover
@@ -475,3 +477,24 @@ def test_backups_continue_if_the_takeover_preceded_the_restore(node, tmp_path):
         record_takeover(new.url)
         restore(new.url, folder, Recorder())
         assert backup(new.url, folder, None, Recorder())["only_copies"] == []
+
+
+def test_a_restore_names_a_pack_that_the_bucket_cannot_deliver_and_continues_later(
+    node, server, tmp_path
+):
+    node.do("POST", "/repos", {"repo_id": "acme/other"})
+    where = destination(server)
+    backup(node.url, where, None, Recorder())
+    with reading(where) as folder:
+        pack = next(iter(value_of(folder, folder.backup(1), WEB).packs.values())).pack
+        rotten = folder.encryption.conceal(pack.sha256)
+    server.intercept = lambda method, path: "cut" if method == "GET" and rotten in path else None
+
+    with new_cluster(tmp_path) as new:
+        reporter = Recorder()
+        with pytest.raises(CommandError, match="1 repository is not restored") as raised:
+            restore(new.url, where, reporter)
+        assert raised.value.code is Exit.FAILED
+        assert rotten in str(vars(reporter))
+        server.intercept = lambda method, path: None
+        assert restore(new.url, where, Recorder())["restored"] == [WEB]
