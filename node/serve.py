@@ -78,7 +78,7 @@ from node.ports.transport import Direct, DirectEndpoint, Respondent, Transport
 from node.protocol.messages import Ping, Pong
 from node.protocol.model.ids import NodeId
 from node.runtime import Adapters, Runtime
-from node.service.cluster.ignored_settings import log_ignored, overridden_settings
+from node.service.cluster.ignored_settings import IgnoredSettings, log_ignored, overridden_settings
 from node.storage.access_stamp import AccessStampFile
 from node.storage.address_file import stored_in
 from node.storage.data_stamp import DiskDataStamp
@@ -356,7 +356,7 @@ class _FrontEnd:
         self._for_rest = rest_workers(store.git_environment, capacity)
         smart_http = SmartHttp(service, config)
         self._request_log = request_log = RequestLog(debug=config.log_level == "debug", link=link)
-        limits = _connection_limits(config)
+        limits = _connection_limits(config, service.status.ignored_settings)
         runtime.cluster.peers.outages.fit_to(limits.connections_max)
         self._connections = Connections(limits, request_log)
         upstream = Upstream(service.routing, network.http_peers.tls, network.dialer)
@@ -496,15 +496,10 @@ def _bucket(config: Config) -> Bucket | None:
     return S3Bucket(config)
 
 
-def _connection_limits(config: Config) -> Limits:
+def _connection_limits(config: Config, ignored: IgnoredSettings) -> Limits:
     fitting = descriptors.connections_that_fit(config.connections_max)
     if fitting < config.connections_max:
-        needed = descriptors.needed_for(config.connections_max)
-        log.warning(
-            "connections limited",
-            connections=fitting,
-            reason=f"connections_max needs {needed} open files: raise the hard limit (ulimit -Hn)",
-        )
+        ignored.limit_connections(fitting, descriptors.needed_for(config.connections_max))
     return replace(Limits.of(config), connections_max=fitting)
 
 

@@ -1,7 +1,7 @@
 """Finds the settings that have no effect, for the log, /health and ``doctor``.
 
-A setting is ignored if the cluster has recorded another value, or if it belongs to a feature that
-is off. A value is quoted only if it cannot be a secret.
+A setting is ignored if the cluster has recorded another value, if it belongs to a feature that is
+off, or if the system does not allow it. A value is quoted only if it cannot be a secret.
 """
 
 import json
@@ -31,10 +31,20 @@ class IgnoredSettings:
         self._config = config
         self._cluster = cluster
         self._unused = tuple(unused_settings(config))
+        self._limited: tuple[IgnoredSetting, ...] = ()
         self._logged: tuple[IgnoredSetting, ...] = ()
 
     def current(self) -> tuple[IgnoredSetting, ...]:
-        return *self._initial_values(), *self._members(), *self._unused
+        return *self._initial_values(), *self._members(), *self._unused, *self._limited
+
+    def limit_connections(self, allowed: int, files_needed: int) -> None:
+        """Records that the limit of open files allows fewer than ``connections_max``."""
+        cause = f"the limit of open files allows only {allowed} connections"
+        fix = (
+            f"raise the hard limit (ulimit -Hn, or systemd's LimitNOFILE) to {files_needed}, "
+            "and restart the node"
+        )
+        self._limited = (_ignored("connections_max", cause, fix),)
 
     def log_new(self) -> None:
         """Logs the settings that were not ignored at the previous call."""

@@ -47,6 +47,15 @@ async def test_edits_that_the_lists_override_name_their_commands():
         ]
 
 
+async def test_doctor_says_that_the_open_files_limit_the_connections():
+    async with InProcessCluster() as cluster:
+        status = cluster[A].service.status
+        status.ignored_settings.limit_connections(128, files_needed=2560)
+        (ignored,) = status.state().ignored_settings
+        assert ignored["reason"].endswith("allows only 128 connections")
+        assert "to 2560" in ignored["fix"]
+
+
 @pytest.mark.parametrize(
     ("settings", "ignored"),
     [
