@@ -7,6 +7,7 @@ message.
 
 import errno
 import os
+import shlex
 from pathlib import Path
 
 from node.common.platform.locks import try_lock
@@ -37,7 +38,7 @@ class DataDirectoryLock:
             data_dir.mkdir(parents=True, exist_ok=True)
             descriptor = os.open(path, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
-            raise StorageError(_unusable(data_dir, error)) from error
+            raise StorageError(why_unusable(data_dir, error.errno)) from error
         try:
             is_held = try_lock(descriptor)
         except OSError as error:
@@ -78,22 +79,24 @@ def _holder(descriptor: int) -> int | None:
     return int(text) if text.isascii() and text.isdigit() else None
 
 
-def _unusable(data_dir: Path, error: OSError) -> str:
-    """Explains the error. systemd's sandbox makes other folders read-only, closed or absent."""
+def why_unusable(data_dir: Path, code: int | None) -> str:
+    """Explains an ``errno``. systemd's sandbox makes other folders read-only, closed or absent."""
     real = Path(os.path.realpath(data_dir))
     is_linked = real != data_dir.absolute()
     shown = f"{data_dir}, which leads to {real}," if is_linked else str(data_dir)
-    cause = error.strerror
-    if error.errno == errno.EEXIST and not os.path.exists(real):
+    cause = os.strerror(code or errno.EIO)
+    if code == errno.EEXIST and not os.path.exists(real):
         cause = "that folder does not exist"
     problem = f"data directory {shown} cannot be used: {cause}"
 
     is_service = "INVOCATION_ID" in os.environ
     is_below_home = real.is_relative_to("/home") or real.is_relative_to("/root")
     may_be_hidden = is_below_home or not os.path.exists(real)
-    if not is_service or not (error.errno == errno.EROFS or may_be_hidden):
+    if not is_service or not (code == errno.EROFS or may_be_hidden):
         return problem
-    lines = f"BindPaths={real}" + (" and ProtectHome=tmpfs" if is_below_home else "")
+    # systemd splits the value at blanks, and expands percent signs.
+    value = shlex.quote(str(real)).replace("%", "%%")
+    lines = f"BindPaths={value}" + (" and ProtectHome=tmpfs" if is_below_home else "")
     return (
         f"{problem}; if the folder is mounted and writable, systemd keeps the node out of it: "
         f"run 'systemctl edit gitquorum', and add {lines} below [Service]"

@@ -11,7 +11,8 @@ import pytest
 
 from node.checks.health import data_on_disks
 from node.common.platform.volumes import is_in_memory
-from node.ports.errors import StorageError
+from node.ports.errors import StorageError, UnsupportedEnvironment
+from node.storage.journal.startup.recovery import check_access
 from node.storage.lock import DataDirectoryLock
 
 
@@ -45,6 +46,7 @@ def test_doctor_names_only_the_nodes_whose_data_is_in_memory():
     ("target", "code", "advice"),
     [
         ("/usr", errno.EROFS, "add BindPaths=/usr below"),
+        ("/mnt/my disk", errno.EROFS, "add BindPaths='/mnt/my disk' below"),
         ("/home/data", errno.EACCES, "add BindPaths=/home/data and ProtectHome=tmpfs below"),
         ("/var/tmp/absent/data", errno.EEXIST, "does not exist.*BindPaths=/var/tmp/absent/data"),
     ],
@@ -63,3 +65,13 @@ def test_a_service_says_how_to_allow_the_folder_behind_a_link(
     monkeypatch.delenv("INVOCATION_ID")
     with pytest.raises(StorageError, match=f"leads to {target}, cannot be used: [^;]*$"):
         DataDirectoryLock.acquire(tmp_path / "data")
+
+
+def test_the_check_before_the_lock_gives_the_same_advice(tmp_path, monkeypatch):
+    """A starting node meets this check first if the folder exists."""
+    (tmp_path / "data").symlink_to("/usr")
+    monkeypatch.setattr(os, "access", lambda *_: False)
+    monkeypatch.setattr(os, "statvfs", lambda _: SimpleNamespace(f_flag=os.ST_RDONLY))
+    monkeypatch.setenv("INVOCATION_ID", "1")
+    with pytest.raises(UnsupportedEnvironment, match="add BindPaths=/usr below"):
+        check_access(tmp_path / "data")

@@ -17,6 +17,7 @@ start sets the mark if the journal is new but the data directory was used before
 nodes could found a new, empty cluster.
 """
 
+import errno
 import os
 import sqlite3
 import time
@@ -43,7 +44,7 @@ from node.storage.journal.startup.file_check import check as check_files
 from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import read_record_row
-from node.storage.lock import LOCK_NAME
+from node.storage.lock import LOCK_NAME, why_unusable
 
 _FILES = (FILE_NAME, f"{FILE_NAME}-wal", f"{FILE_NAME}-shm")
 
@@ -83,6 +84,8 @@ def check_access(data_dir: Path) -> None:
         needed = os.R_OK | os.W_OK | (os.X_OK if os.path.isdir(path) else 0)
         if os.path.exists(path) and not os.access(path, needed):
             if os.statvfs(path).f_flag & os.ST_RDONLY:
+                if path == data_dir:
+                    raise UnsupportedEnvironment(why_unusable(data_dir, errno.EROFS))
                 raise UnsupportedEnvironment(f"{path} is on a read-only file system")
             raise permission_denied(path, data_dir)
 
