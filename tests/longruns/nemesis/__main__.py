@@ -68,6 +68,9 @@ def main() -> int:
         "--grants", action="store_true", help="grant and revoke access, with access_max_age_s = 3"
     )
     parser.add_argument(
+        "--pulls", action="store_true", help="add authors and reviewers of pull requests"
+    )
+    parser.add_argument(
         "--pace",
         type=float,
         default=1.0,
@@ -131,6 +134,7 @@ def main() -> int:
         regions=options.regions or options.outposts,
         outposts=options.outposts,
         grants=options.grants,
+        pulls=options.pulls,
         pace=options.pace,
     )
     began = time.monotonic()

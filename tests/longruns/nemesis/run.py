@@ -39,6 +39,8 @@ from tests.longruns.nemesis.lag import lag_kind
 from tests.longruns.nemesis.long_list import BUILT, lengthen_list
 from tests.longruns.nemesis.members import unfinished_moves
 from tests.longruns.nemesis.plan import STALLED, Tally, chosen, record_stalls, strike
+from tests.longruns.nemesis.pulls import REPOSITORY as PULLS_REPOSITORY
+from tests.longruns.nemesis.pulls import Pulls
 from tests.longruns.nemesis.renames import Family, Renames
 from tests.longruns.nemesis.team import REPOSITORY as TEAM_REPOSITORY
 from tests.longruns.nemesis.team import Team
@@ -154,6 +156,8 @@ class Summary:
     them."""
     revocation_s: float = 0.0
     """The longest time after a revocation at which a node still allowed a read."""
+    pulls: dict[str, int] = field(default_factory=dict)
+    """The number of merges, reviews and races of pull requests."""
     write_availability: float = 0.0
     """Acknowledged writes as a fraction of attempted writes.
     Unsent and rejected writes are not counted."""
@@ -212,6 +216,7 @@ class RunOptions:
     regions: bool = False
     outposts: bool = False
     grants: bool = False
+    pulls: bool = False
     pace: float = 1.0
     """Multiplies the clients' pauses."""
 
@@ -238,8 +243,12 @@ async def run(options: RunOptions, say: Say) -> Summary:
         more.append(lag_kind(team))
     kinds, impossible = chosen(options.faults, cluster, more)
     grants = Grants(cluster, recorder, options.seed) if options.grants else None
+    pulls = Pulls(cluster, recorder, options.seed) if options.pulls else None
     cluster.closed = (
-        options.grants or bool(options.ssh_users) or any(kind.group == "clients" for kind in kinds)
+        options.grants
+        or options.pulls
+        or bool(options.ssh_users)
+        or any(kind.group == "clients" for kind in kinds)
     )
     summary = Summary(options.seed, _git_commit(), faults_not_possible=impossible)
     for each in impossible:
@@ -263,6 +272,8 @@ async def run(options: RunOptions, say: Say) -> Summary:
         ledgers = await _make_outposts(cluster) if options.outposts else []
         if grants:
             await grants.prepare()
+        if pulls:
+            await pulls.prepare()
         if team.users:
             await cluster.insist("POST", "/repos", {"repo_id": TEAM_REPOSITORY}, (201, 409))
             await team.open(cluster.token)
@@ -278,7 +289,7 @@ async def run(options: RunOptions, say: Say) -> Summary:
             repositories,
             renames,
             team,
-            grants,
+            [each for each in (grants, pulls) if each],
             ledgers,
             recorder,
             tally,
@@ -299,6 +310,9 @@ async def run(options: RunOptions, say: Say) -> Summary:
         for ledger in ledgers:
             await _judge_outpost(summary, cluster, ledger)
         unsettled += await grants.settle() if grants else []
+        if pulls:
+            names.append(PULLS_REPOSITORY)
+            await pulls.settle()
         unsettled += await replicas.settled(cluster, names)
         for number in await cluster.without_broker():
             summary.bad.append(f"node-{number} has not returned to the broker")
@@ -320,6 +334,11 @@ async def run(options: RunOptions, say: Say) -> Summary:
         }
         say("judging: disks")
         await asyncio.to_thread(replicas.look_at_disks, cluster, seen, needed)
+        if pulls:
+            file = options.folder / "pulls.json"
+            judged = await asyncio.to_thread(pulls.judge, seen, options.seconds / 60, file)
+            summary.pulls = dict(sorted(judged.counts.items()))
+            summary.bad += judged.bad[:20]
     finally:
         await asyncio.to_thread(farm.__exit__, *sys.exc_info())
         await team.close()
@@ -394,7 +413,7 @@ async def _storm(
     repositories: Repositories,
     renames: Renames,
     team: Team,
-    grants: Grants | None,
+    workloads: Sequence[Grants | Pulls],
     ledgers: Sequence[Ledger],
     recorder: Recorder,
     tally: Tally,
@@ -444,8 +463,8 @@ async def _storm(
                 group.create_task(team.live(teammate, enough, options.pace))
             if options.placement:
                 group.create_task(renames.live(enough, options.pace, renamers_git))
-            if grants:
-                group.create_task(grants.live(enough, options.pace))
+            for workload in workloads:
+                group.create_task(workload.live(enough, options.pace))
             writers = [
                 group.create_task(write_branches(cluster, each, options.seed, enough, options.pace))
                 for each in ledgers
