@@ -36,7 +36,7 @@ METHODS = ("merge", "squash", "rebase")
 EVENTS = {checks.APPROVE: "APPROVE", checks.VETO: "REQUEST_CHANGES", checks.COMMENT: "COMMENT"}
 TIMEOUT_S = 30.0
 RETRY_S = 0.5
-LEAD_S_MAX = 1.0
+LEAD_S_MAX = 5.0
 """The longest head start of a merge in a race."""
 PAGE = 100
 

@@ -20,6 +20,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PublicKey
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.handover import Handover
 from node.protocol.model.ids import Ballot, Digest, NodeId, Position, RepoId
+from node.protocol.model.metadata_refs import METADATA_PREFIX, is_metadata
 from node.protocol.model.quorum import VoterSet
 from tests.longruns.nemesis.checks.chains import Change
 from tests.longruns.nemesis.faulty_cluster import PATIENCE_S, REPLICAS, FaultyCluster, number_of
@@ -256,13 +257,17 @@ def look_at_disks(
     """Checks the disks of stopped nodes.
     All objects reachable from the ``acknowledged`` oids must be readable."""
     for name, replicas in seen.replicas.items():
+        metadata = set()
         for number, replica in replicas.items():
             bare = cluster.nodes[number].place.data / seen.folders[name]
+            metadata.add(_git(bare, "for-each-ref", METADATA_PREFIX).stdout)
             seen.corrupt += [
                 f"{name} on node-{number}: {what}"
                 for what in _flaws(bare, replica, acknowledged.get(name, set()))
             ]
             seen.objects += len(acknowledged.get(name, ()))
+        if len(metadata) > 1:
+            seen.corrupt.append(f"the hidden refs of {name} differ between the disks: {metadata}")
         if cluster.far and replicas:
             _look_at_read_replicas(cluster, seen, name, acknowledged.get(name, set()))
 
@@ -291,7 +296,8 @@ def _flaws(bare: Path, replica: Replica, acknowledged: set[str]) -> Iterable[str
     fsck = _git(bare, *FSCK, "fsck", "--full", "--strict", "--no-progress", "--no-dangling")
     if fsck.returncode or "error" in fsck.stderr or "missing" in fsck.stdout:
         yield f"git fsck: {fsck.stdout[-400:]} {fsck.stderr[-400:]}"
-    table = refs_of(_git(bare, "show-ref").stdout)
+    stored = refs_of(_git(bare, "show-ref").stdout)
+    table = {ref: oid for ref, oid in stored.items() if not is_metadata(ref)}
     if table != replica.refs:
         yield f"stock git finds {table}, the register holds {replica.refs}"
     head = _git(bare, "symbolic-ref", "HEAD").stdout.strip()
