@@ -172,7 +172,7 @@ class RuleHistory:
         versions = dict.fromkeys(present.items(), records.position.version)
         versions |= {pair: edit.version for edit in edits for pair in edit.old.items()}
         pairs = [pair for pair in versions if pair[1] != ZERO_OID]
-        values = {}
+        values: dict[tuple[RefName, Oid], _Facts] = {}
         for at in range(0, len(pairs), BLOBS_AT_ONCE):
             batch = pairs[at : at + BLOBS_AT_ONCE]
             wanted = {oid: versions[tag, oid] for tag, oid in batch}
