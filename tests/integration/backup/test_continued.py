@@ -115,7 +115,8 @@ def test_a_rerun_adds_the_missing_rights_and_keeps_what_has_changed_since(saved,
 
         assert restore(node.url, folder, Recorder())["restored"] == [APP]
         tokens = {"tokens": before[APP]["tokens"]} if holder == APP else {}
-        assert records(node.url) == before | {APP: expected[APP] | tokens}
+        added = {APP: expected[APP] | tokens, "hook:ci": expected["hook:ci"]}
+        assert records(node.url) == before | added
 
 
 def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved, tmp_path):
