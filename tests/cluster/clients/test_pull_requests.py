@@ -36,6 +36,7 @@ MODELS = {
 def unused(monkeypatch):
     """Validates every answer about pull requests, and returns the routes not yet called."""
     routes = {each for each in ROUTES if re.search(r"\{repo\}/(pulls|issues)", each.path)}
+    routes = {each for each in routes if not each.path.endswith("/last_number")}  # for imports
     send = requests.Session.send
 
     def checked(session, prepared, **options):
