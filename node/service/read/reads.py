@@ -169,12 +169,12 @@ class Reads:
 
         try:
             register = await self._patiently(name, read)
+            await self._confirm(name, register.labeled)
         except RepositoryAbsent:
             if consistency is not Consistency.LOCAL:  # a newer repository may have taken the name
                 await self._catalog.refresh()
                 await self._confirm(name)
             raise
-        await self._confirm(name, register.labeled)
         return register
 
     async def _confirm(self, name: Resolved, label: int = 0) -> None:

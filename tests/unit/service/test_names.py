@@ -194,6 +194,29 @@ async def test_a_node_with_a_stale_list_never_commits_a_push_to_the_wrong_reposi
 
 
 @simulated
+async def test_a_node_that_has_seen_only_the_deletion_does_not_call_a_reused_name_absent():
+    async with with_web() as (cluster, client):
+        stale = Client(cluster, C)
+        reads = stale.service.reads
+
+        async def overtaken(*arguments):
+            del reads._read
+            register = await reads._read(*arguments)
+            committed(await client.delete(WEB))
+            await until(lambda: stale.lists.holder(WEB) is None)
+            hide_list(cluster, C)
+            committed(await client.create(WEB))
+            reveal_list(cluster)
+            assert stale.lists.holder(WEB) is None
+            return register
+
+        reads._read = overtaken
+        with pytest.raises(ReadUnavailable, match="now belongs to another repository"):
+            await stale.main(WEB)
+        assert await stale.main(WEB) == 0
+
+
+@simulated
 async def test_a_push_is_aborted_if_another_repository_has_taken_over_the_name():
     async with with_web() as (cluster, client):
         hide_list(cluster, C)
