@@ -16,7 +16,9 @@ Each message is validated separately: one that cannot be sealed or opened is log
 (M5). ``ports.Origins`` alone decides whether they are current.
 
 ``v`` gives the cluster level of the content: version 3 means level 1, and so on.
-``protocol/levels.py`` decides which versions a node sends and accepts.
+``protocol/levels.py`` decides which versions a node sends and accepts. From level 8, a large
+envelope is signed by its SHA-256. Only the envelope's own ``v`` and size decide that, so nodes at
+different stages of an upgrade agree.
 
 ``amqp.py`` and ``direct.py`` move the bytes. The signatures of votes are made by the runtime.
 """
