@@ -52,7 +52,7 @@ def disqualification(access: AccessState, pull: Pull, login: str, repository: Re
     if is_among(access, login, [pull.author]):
         return "is the request's author"
     if is_among(access, login, pull.pushers):
-        return f"has pushed to {pull.head}"
+        return f"has pushed to {pull.head}, or has added commits by changing the base"
     if right_now(access, login, repository) < Right.WRITE:
         return "is not an account that may write to the repository"
     return ""

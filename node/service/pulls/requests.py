@@ -12,6 +12,7 @@ from node.ports.errors import AccessRefused, EditRefused
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.pulls import people
+from node.pulls.commits import Commits
 from node.pulls.edits import (
     Edited,
     check_body,
@@ -117,6 +118,8 @@ class Requests:
                     self._access.state, attempt.login, [pull.author]
                 ):
                     await self._adopt(register, edited, forks)
+                if edited.pull.base != pull.base:
+                    await self._note_new_base(caller, attempt, edited, pull.base, forks)
             if pull.is_open and not edited.pull.is_open:
                 size = await self._reader.size_of(register, pull, caller.commits)
                 edited.change(closed_ms=attempt.now_ms, size=size)
@@ -159,6 +162,19 @@ class Requests:
         if pull.pushed_oid != pull.head_oid:
             found = await self._pushers.since(register, branch_ref(pull.head), [ZERO_OID, *forks])
             edited.change(pushers=joined(pull.pushers, found.pushers), pushed_oid=pull.head_oid)
+
+    async def _note_new_base(
+        self, caller: Caller, attempt: Attempt, edited: Edited, former: str, forks: Collection[Oid]
+    ) -> None:
+        """Commits that only the former base has are now a part of the change. The author has not
+        proposed them, so whoever adds them in this way counts as a pusher. So does whoever has
+        pushed them to the branch."""
+        register = attempt.register
+        pull = edited.pull
+        found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
+        is_wider = await _adds_commits(caller.commits, register, pull, former)
+        widener = [attempt.login] if is_wider else []
+        edited.change(pushers=joined(pull.pushers, found.pushers, widener))
 
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
         """Requests reviews from these accounts."""
@@ -238,6 +254,17 @@ def _with_fields(pull: Pull, changes: Changes) -> Pull:
     if changes.state == "closed" and pull.is_open:
         pull = replace(pull, state="closed")
     return pull
+
+
+async def _adds_commits(commits: Commits, register: Register, pull: Pull, former: str) -> bool:
+    """Whether the request may have commits that it did not have with its ``former`` base."""
+    tip = tip_of(register, former)
+    if tip is None:
+        return True
+    for fork in (await commits.compare(register, tip, pull.head_oid)).forks:
+        if await commits.fork(register, pull.base_oid, fork) != fork:
+            return True
+    return False
 
 
 def _required_tip(register: Register, branch: str, field: str) -> Oid:

@@ -34,6 +34,9 @@ def _answer(git: Git, job: PullJob) -> PullResult:
     fork = forks[0] if forks else ""
     match job.operation:
         case "fork":
+            # A client has named this object, and git would take an annotated tag for its commit.
+            if types_of(git, [job.oid]).get(job.oid) != "commit":
+                raise Refused(f"there is no commit {job.oid} here")
             return PullResult(fork=fork)
         case "compare":
             return PullResult(comparison=Comparison(forks, merges.size_of(git, job.oid, forks)))

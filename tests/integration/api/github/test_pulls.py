@@ -90,6 +90,31 @@ async def test_whoever_merged_another_base_into_the_branch_cannot_approve_that_c
         assert "carol has pushed to topic" in await t.refusal(number)
 
 
+async def test_whoever_adds_commits_by_changing_the_base_cannot_approve_them(tmp_path):
+    async with team(tmp_path) as t:
+        await t.branch("side")
+        misplaced = await t.propose("misplaced", base="side")
+        await t.write("side", "unread", "1\n", by=t.carol)
+        stacked = await t.propose("stacked", base="side")
+        for number in (misplaced, stacked):
+            await t.carol("PATCH", f"pulls/{number}", {"base": "main"})
+            await t.review(number)
+        assert "has added commits by changing the base" in await t.refusal(stacked)
+        await t.merge(misplaced)
+
+
+async def test_a_review_of_an_object_that_is_no_commit_is_refused(tmp_path):
+    async with team(tmp_path) as t:
+        number = await t.propose("topic")
+        head = await t.tip("topic")
+        tag = await t.bob.create("tags", tag="v1", message="One", object=head, type="commit")
+        await t.bob("POST", "git/refs", {"ref": "refs/tags/v1", "sha": tag})
+        tree = (await t.bob.get(f"git/commits/{head}"))["tree"]["sha"]
+        for oid in (tag, tree):
+            await t.review(number, commit_id=oid, status=422)
+        await t.land(number)
+
+
 async def test_unknown_pushers_block_approvals_until_the_author_takes_the_branch_over(
     tmp_path, monkeypatch
 ):
