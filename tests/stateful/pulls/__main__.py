@@ -1,0 +1,103 @@
+"""``python -m tests.stateful.pulls [--seed N] [--steps N] [--minutes N] [--planted [BUG...]]``"""
+
+import argparse
+import asyncio
+import itertools
+import logging
+import math
+import sys
+import time
+from collections import Counter
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import structlog
+
+from node.service.access import authorizer
+from tests.simulation.planted.planting import replaced
+from tests.stateful.pulls.bugs import BUGS
+from tests.stateful.pulls.run import SITUATIONS, run
+from tests.stateful.pulls.scenario import Violation
+from tests.stateful.pulls.steps import WEIGHTS
+
+SEEDS_PER_BUG = 10
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.stateful.pulls", description="Runs the property test of merges."
+    )
+    parser.add_argument("--seed", type=int, default=1, help="The first seed.")
+    parser.add_argument("--steps", type=int, default=400, help="How many steps a seed takes.")
+    parser.add_argument(
+        "--minutes",
+        type=float,
+        help="Take further seeds for so long, and fail unless every situation has occurred.",
+    )
+    parser.add_argument(
+        "--favor",
+        choices=[each.__name__ for each in WEIGHTS],
+        default="",
+        metavar="STEP",
+        help="Take this step much more often.",
+    )
+    parser.add_argument(
+        "--planted",
+        nargs="*",
+        choices=BUGS,
+        metavar="BUG",
+        help="Succeed if the test finds these planted bugs, or all of them.",
+    )
+    options = parser.parse_args()
+    structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
+    with replaced(authorizer, "PAUSE_S", 0.001).planted():
+        if options.planted is None:
+            return _explore(options.seed, options.steps, options.minutes, options.favor)
+        found = [_finds(name, options.seed, options.steps) for name in options.planted or BUGS]
+    _print(f"{sum(found)} of {len(found)} planted bugs found")
+    return 0 if all(found) else 1
+
+
+def _run(seed, steps, ends_at=math.inf, favored=""):
+    with TemporaryDirectory(prefix="gitquorum-stateful-merges-") as folder:
+        return asyncio.run(run(Path(folder), seed, steps, ends_at, favored))
+
+
+def _explore(first_seed, steps, minutes, favored):
+    ends_at = time.monotonic() + 60 * minutes if minutes else math.inf
+    counts = Counter(dict.fromkeys([*(each.__name__ for each in WEIGHTS), *SITUATIONS], 0))
+    for seed in itertools.count(first_seed):
+        counts.update(_run(seed, steps, ends_at, favored))
+        _print(f"seed {seed} has passed")
+        if not minutes or time.monotonic() >= ends_at:
+            break
+    taken = counts.pop("steps")
+    for name, count in sorted(counts.items()):
+        _print(f"{count:6} {name}")
+    _print(f"{taken} steps without a violation")
+    missing = [name for name, count in counts.items() if not count]
+    if minutes and missing:
+        _print(f"The run was too short for: {'; '.join(missing)}")
+        return 1
+    return 0
+
+
+def _finds(name, first_seed, steps):
+    with BUGS[name].planted():
+        for seed in range(first_seed, first_seed + SEEDS_PER_BUG):
+            try:
+                _run(seed, steps, favored=BUGS[name].scenario)
+            except Violation as violation:
+                _print(f"found  {name}: {violation}\n       {violation.__notes__[-1]}")
+                return True
+    _print(f"missed {name}: {BUGS[name].removes}")
+    return False
+
+
+def _print(line):
+    sys.stdout.write(f"{line}\n")
+    sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,78 @@
+"""Takes a seed's steps on a new node."""
+
+import math
+import time
+
+from tests.stateful.pulls import steps
+from tests.stateful.pulls.commits import Commits
+from tests.stateful.pulls.model import GROUP
+from tests.stateful.pulls.scenario import Scenario
+from tests.support.pulls import team
+
+PROGRESS = 0.55
+"""How often a step works toward the merge of a request that lacks something."""
+FAVORED = 150
+TRACE_SHOWN = 60
+SITUATIONS = (
+    *(f"landed: {method}" for method in steps.METHODS),
+    "landed: approval of an earlier head",
+    "landed: exempt",
+    "landed: no rule",
+    "landed: several merge bases",
+    "refused: approval for another base",
+    "refused: approver has contributed",
+    "refused: approver has pushed",
+    "refused: approver outside the group",
+    "refused: approver without the right",
+    "refused: behind",
+    "refused: conflict",
+    "refused: draft",
+    "refused: other result",
+    "refused: other result of the same head",
+    "refused: veto",
+    "main: kept",
+    "main: moved with an exemption",
+    "updated",
+)
+"""What a long run must cover."""
+
+
+async def run(folder, seed, count, ends_at=math.inf, favored=""):
+    """Returns how often each step and situation has occurred. Raises ``Violation``.
+    ``favored`` names a step that is taken much more often."""
+    async with team(folder) as people:
+        await people.site.edit({GROUP: {"kind": "group"}, "ada": {"admin": True}})
+        git = Commits(folder / "clone")
+        root = await people.tip()
+        await git.fetch(people.ada, root)
+        scenario = Scenario(people, git, root, seed)
+        for number in range(1, count + 1):
+            try:
+                await (_take_a_step(scenario, favored) if number > 1 else steps.begin(scenario))
+                await scenario.check()
+            except Exception as error:
+                error.add_note("\n".join(scenario.trace[-TRACE_SHOWN:]))
+                options = f"--seed {seed} --steps {number}" + (favored and f" --favor {favored}")
+                error.add_note(f"python -m tests.stateful.pulls {options}")
+                raise
+            scenario.counts["steps"] += 1
+            if time.monotonic() >= ends_at:
+                break
+        return scenario.counts
+
+
+async def _take_a_step(scenario, favored):
+    scenario.choose_request()
+    possible = [steps.propose]
+    if scenario.request:
+        unmet = scenario.model.judge(scenario.request, scenario.admin).possibly
+        if unmet and scenario.chance(PROGRESS):
+            scenario.trace.append(f"meet one of {sorted(unmet)}")
+            await steps.meet_a_requirement(scenario, unmet)
+            return
+        possible = list(steps.WEIGHTS if all(scenario.tips) else steps.WITHOUT_BRANCHES)
+    weights = [FAVORED if each.__name__ == favored else steps.WEIGHTS[each] for each in possible]
+    (step,) = scenario.random.choices(possible, weights)
+    scenario.trace.append(step.__name__)
+    if await step(scenario) is not False:
+        scenario.counts[step.__name__] += 1

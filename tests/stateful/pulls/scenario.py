@@ -1,0 +1,179 @@
+"""One seeded run. It sends requests as the model's people, and compares the answers with it."""
+
+import random
+from collections import Counter
+
+from tests.stateful.pulls.model import GROUP, MAIN, Model, Person
+from tests.support.asgi import ask
+from tests.support.github import WEB
+from tests.support.pulls import ROLES
+
+FOCUS = 0.85
+"""How often a step stays with the previous step's request, so that requests get somewhere."""
+
+
+class Violation(Exception):
+    """The product has broken a promise. Any other exception is a fault of the test."""
+
+
+def require(is_kept, promise):
+    if not is_kept:
+        raise Violation(promise)
+
+
+class Scenario:
+    def __init__(self, team, git, root, seed):
+        self.team = team
+        self.git = git
+        self.random = random.Random(seed)
+        self.people = {name: Person(name, role) for name, role in ROLES.items()}
+        self.admin = self.people["ada"]
+        """Her rights never change, so she can always look."""
+        self.apis = {person: getattr(team, name) for name, person in self.people.items()}
+        self.model = Model(git, list(self.people.values()), root)
+        self.request = None
+        """The request that the present step is about."""
+        self.counts = Counter()
+        self.trace = []
+
+    def chance(self, probability):
+        return self.random.random() < probability
+
+    def choose_request(self):
+        candidates = self.model.open_requests()
+        if self.request not in candidates or not self.chance(FOCUS):
+            self.request = self.random.choice(candidates) if candidates else None
+
+    def anybody(self):
+        """Mostly returns a writer."""
+        writers = [each for each in self.model.people if each.may_write]
+        return self.random.choice(writers if self.chance(0.9) else self.model.people)
+
+    @property
+    def base(self):
+        return self.model.base_of(self.request)
+
+    @property
+    def tips(self):
+        """The tips of the request's base and head. A deleted branch has ``None``."""
+        return self.model.tips.get(self.base), self.model.tips.get(self.request.head)
+
+    async def send(self, person, method, path, body, *, must, may=False):
+        """Sends a write that ``must`` succeed, or only ``may``, or else must be refused.
+        Returns the answer if it has succeeded."""
+        api = self.apis[person]
+        target = f"/api/v3/repos/{WEB}/{path}"
+        answer = await ask(api.app, method, target, headers=api.headers, json_body=body)
+        said = answer.json["message"] if answer.status >= 400 else ""
+        self.trace.append(f"  {person.login}: {method} {path} {body} -> {answer.status} {said}")
+        require(answer.status < 500, "no request ends with an internal error")
+        if answer.status < 300:
+            require(must or may, f"{method} {path} must be refused")
+            return answer
+        require(not must, f"{method} {path} must succeed")
+        return None
+
+    async def push(self, person, branch, tip):
+        """Returns whether the branch has moved."""
+        model = self.model
+        if tip == model.tips.get(branch):
+            return False
+        is_allowed = model.may_push(person, branch, tip)
+        refusal = await self.git.push(self.apis[person], {branch: tip}, model.tips)
+        self.trace.append(f"  {person.login}: push {branch} {tip} -> {refusal!r}")
+        require(is_allowed != bool(refusal), f"the push must {'land' if is_allowed else 'fail'}")
+        if is_allowed:
+            model.move(branch, tip, person)
+        return is_allowed
+
+    async def edit(self, person, **changes):
+        vars(person).update(changes)
+        self.trace.append(f"  {person}")
+        await self.team.site.edit(
+            {
+                person.login: {"disabled": person.is_disabled},
+                GROUP: {"members": {person.login: "read" if person.is_lead else None}},
+                WEB: {"grants": {person.login: person.role}},
+            }
+        )
+
+    async def rename(self, person):
+        person.renames += 1
+        login = f"{person.login.partition('-')[0]}-{person.renames}"
+        self.trace.append(f"  {person.login} becomes {login}")
+        await self.team.ada("PATCH", f"/api/v3/admin/users/{person.login}", {"login": login})
+        person.login = login
+
+    async def fetch(self, branch):
+        """Returns the tip to which the server has moved a branch."""
+        tip = (await self.git.branches(self.team.ada))[branch]
+        require(tip != self.model.tips[branch], f"{branch} must have moved")
+        await self.git.fetch(self.team.ada, tip, self.model.tips.values())
+        return tip
+
+    async def merge(self, person, method):
+        model = self.model
+        request = self.request
+        base, head = self.tips
+        judgment = model.judge(request, person)
+        may = model.may_merge_into(person, self.base) and not judgment.surely
+        must = may and not judgment.possibly and (method != "rebase" or self._rebases(base, head))
+        path = f"pulls/{request.number}/merge"
+        answer = await self.send(person, "PUT", path, {"merge_method": method}, must=must, may=may)
+        if not answer:
+            if judgment.surely:
+                self.counts.update(f"refused: {each}" for each in judgment.situations)
+            return
+
+        landed = await self.fetch(self.base)
+        require(landed == answer.json["sha"], "a merge answers with the base's new tip")
+        self.check_landed(method, base, head, landed)
+        self.counts[f"landed: {method}" if self.base == MAIN else "landed: no rule"] += 1
+        self.counts.update(f"landed: {each}" for each in judgment.situations)
+        if len(self.git.merge_bases(base, head)) > 1:
+            self.counts["landed: several merge bases"] += 1
+        model.note_write(request)
+        model.move(request.base, landed, person)
+        request.state = "merged"
+
+    def _rebases(self, base, head):
+        tip = self.git.rebased(base, head)
+        return tip not in (None, base) and self.git.tree(tip) == self.git.merged(base, head)
+
+    def check_landed(self, method, base, head, landed):
+        git = self.git
+        require(git.tree(landed) == git.merged(base, head), "every method gives git's own tree")
+        if method == "rebase":
+            require(git.contains(landed, base), "a rebase keeps the base's commits")
+            require(not git.between(base, landed, "--merges"), "a rebase lands no merge commit")
+        else:
+            parents = [base, head] if method == "merge" else [base]
+            require(git.parents(landed) == parents, f"the parents of a {method} are {parents}")
+
+    async def check_diff(self, fork, head):
+        """What the model takes as approved is what the request has shown to its reviewer."""
+        files = await self.team.ada.get(f"pulls/{self.request.number}/files")
+        shown = sorted((each["additions"], each["deletions"]) for each in files)
+        lines = self.git.git("diff", "--numstat", "--find-renames", fork, head).splitlines()
+        counted = sorted(tuple(map(int, line.split()[:2])) for line in lines)
+        require(shown == counted, f"the request shows the diff from {fork} to {head}")
+
+    async def check(self):
+        """No branch has moved in another way, and the request shows what the model expects."""
+        branches = await self.git.branches(self.team.ada)
+        require(branches == self.model.tips, f"the branches are {self.model.tips}, not {branches}")
+        request = self.request
+        if request is None:
+            return
+        viewer = self.random.choice([each for each in self.model.people if not each.is_disabled])
+        shown = await self.apis[viewer].get(f"pulls/{request.number}")
+        state = "merged" if shown["merged"] else shown["state"]
+        require(state == request.state, f"#{request.number} is {request.state}, not {state}")
+        require(shown["base"]["ref"] == self.base, f"the base of #{request.number} is {self.base}")
+        if state == "open":
+            surely, possibly, _ = self.model.judge(request, viewer)
+            unmet = shown["unmet_requirements"]
+            require(
+                surely <= {each["kind"] for each in unmet} <= possibly,
+                f"#{request.number} lacks {sorted(surely)} for {viewer.login}, but shows {unmet}",
+            )

@@ -1,0 +1,28 @@
+"""Runs one short seed. ``make test-merges`` runs more."""
+
+import pytest
+
+from tests.stateful.pulls.bugs import BUGS
+from tests.stateful.pulls.run import run
+from tests.stateful.pulls.scenario import Violation
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
+
+
+async def test_only_what_a_second_person_has_approved_reaches_the_protected_branch(tmp_path):
+    counts = await run(tmp_path, seed=1, count=100)
+    for situation in ("landed: ", "refused: ", "main: kept"):
+        assert any(name.startswith(situation) for name in counts), counts
+
+
+def test_every_planted_bug_still_fits_the_code():
+    for bug in BUGS.values():
+        with bug.planted():
+            pass
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", BUGS)
+async def test_a_run_finds_a_planted_bug(tmp_path, name):
+    with BUGS[name].planted(), pytest.raises(Violation):
+        await run(tmp_path, seed=1, count=400, favored=BUGS[name].scenario)
