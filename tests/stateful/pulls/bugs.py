@@ -19,6 +19,10 @@ def _counts_if(condition):
     return rewritten(requirements, "_flaw", change)
 
 
+def _in_judge(change):
+    return [rewritten(importer, "judge", change) for importer in (reads, merging)]
+
+
 def _lands_the_head(land):
     async def wrong(self, register, base, head, diffs, order):
         landing = await land(self, register, base, head, diffs, order)
@@ -107,11 +111,7 @@ _BUGS = (
         "push-ends-veto",
         "veto",
         "A veto outlasts pushes.",
-        rewritten(
-            requirements,
-            "judge",
-            ('== "changes_requested"', '== "changes_requested" and each.head == case.head'),
-        ),
+        *_in_judge(('== "changes_requested"', '== "changes_requested" and each.head == case.head')),
     ),
     _bug(
         "dismissal-ignored",
@@ -123,7 +123,7 @@ _BUGS = (
         "bypass-skips-review",
         "edit_the_rule",
         "A bypass of the statuses is no exemption from review.",
-        rewritten(requirements, "judge", ("rule.protection.skip_review", "rule.protection.bypass")),
+        *_in_judge(("rule.protection.skip_review", "rule.protection.bypass")),
     ),
     _bug(
         "direct-push",
