@@ -9,7 +9,7 @@ UP_OPTIONS = $(if $(NODES),--nodes $(NODES)) $(if $(PORT),--base-port $(PORT)) $
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-transfers test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release ci-tools envoy network-tools clean
+.PHONY: help up down status install rollback test test-slow test-long test-all test-simulation test-planted test-exhaustive test-accidents test-stateful test-merges test-nemesis test-farm test-crash test-upgrade test-tx-show test-uploads test-transfers test-mirrors test-seaweedfs test-site-loss test-proxies test-network test-octokit test-chart test-pods proofs lint format bench fixtures images lock setup test-tools system watchers browser backend clients all-clients gitea terraform oidc semantic-release ci-tools envoy network-tools clean
 
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z%-]+:.*## / { printf "  make %-15s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -84,6 +84,9 @@ test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's a
 
 test-stateful: .venv/.installed ## random operations on stored data and rights, compared with models; MINUTES=20 SEED=1
 	$(PY) -m tests.stateful --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1) $(ARGS)
+
+test-merges: .venv/.installed ## random pushes, reviews and merges, compared with a model; MINUTES=3 SEED=1 ARGS=--planted
+	$(PY) -m tests.stateful.pulls --minutes $(or $(MINUTES),3) --seed $(or $(SEED),1) $(ARGS)
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
 	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)
