@@ -83,3 +83,10 @@ async def team(folder, nodes=(A,), **settings):
         made = Team(here, tokens)
         await made.protect(approvals=1)
         yield made
+
+
+async def propose(here, token, node=A):
+    """Opens a request for a new branch."""
+    t = Team(here, {})
+    t.ada = t.bob = Api(here, node, token)
+    await t.propose("topic", title="Confidential")

@@ -12,7 +12,6 @@ from node.protocol.levels import HIGHEST
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
-from tests.integration.hooks.test_mirrors import pair
 from tests.support.github import WEB, Api, files
 from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
@@ -23,7 +22,7 @@ from tests.support.in_process.outposts import world
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
-from tests.support.pulls import ROLES, Team
+from tests.support.pulls import ROLES, Team, propose
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.slow
@@ -200,31 +199,6 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
         name = RepositoryName.parse("acme/fork")
         fork = await here.service.reads.read(name, Consistency.LINEARIZABLE)
         assert not any(ref.startswith(PULLS_PREFIX) for ref in fork.refs)
-
-
-async def propose(here, token, node=A):
-    """Opens a request for a new branch."""
-    t = Team(here, {})
-    t.ada = t.bob = Api(here, node, token)
-    await t.propose("topic", title="Confidential")
-
-
-def has_requests(folder, register):
-    objects = git("cat-file", "--batch-all-objects", "--batch", cwd=folder)
-    return b"Confidential" in objects or any(ref.startswith(PULLS_PREFIX) for ref in register.refs)
-
-
-async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, capsys, monkeypatch):
-    async with pair(tmp_path, capsys, monkeypatch) as both:
-        await both.here.commit(WEB, {"text": "1\n"})
-        await propose(both.here, both.shell.token)
-        await both.add()
-        await both.reaches("current")
-        for each, expected in ((both.here, True), (both.there, False)):
-            replica = await each.cluster[A].replica(RepositoryName.parse(WEB))
-            await replica.write_out()
-            assert "refs/heads/topic" in replica.register.refs
-            assert has_requests(each.cluster[A].store.path(WEB), replica.register) is expected
 
 
 async def test_an_outpost_gets_the_branches_but_not_the_requests(tmp_path):

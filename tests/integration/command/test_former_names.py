@@ -79,7 +79,7 @@ ELSEWHERE = {
     "repo purge": "finds the repository as repo undelete does",
     **dict.fromkeys(("repo import", "repo rescue"), "create a repository, or refuse a renamed one"),
     **dict.fromkeys(
-        ("open", "repo mirror", "repo sweep", "repo restore-ref", "lfs unlock"),
+        ("open", "repo mirror", "repo sweep", "repo restore-ref", "repo reviews", "lfs unlock"),
         "only pass the name on to the node",
     ),
     **dict.fromkeys(
@@ -107,7 +107,7 @@ PARAMETERS = {
 }
 """The query parameters of REST that take a name."""
 OTHER_PARAMETERS = """
-    action before cursor dry_run entries from hand_over ignore_case incomplete limit now path
+    action before branch cursor dry_run entries from hand_over ignore_case incomplete limit now path
     permanent q ref regex rev revoke role since until
 """
 BY_ID = ("/-/trash/", "/-/copies/", "/-/stored/", "/snapshots/", "/scrub/", "/repair/")

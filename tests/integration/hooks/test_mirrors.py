@@ -17,13 +17,15 @@ from node.hooks.mirrors.targets import HttpTargets
 from node.ports.mirrors import DataStamp
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, push_to, stream
+from tests.support.in_process.runtime import OPERATOR, A, push_to, stream
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
+from tests.support.pulls import propose
 
 SETTINGS = "/acme/web/settings"
 
@@ -271,3 +273,21 @@ async def test_the_stamp_shows_a_copy_but_not_a_move(tmp_path):
     assert await DiskDataStamp(tmp_path / "moved").load() == DataStamp(1, "generation")
     assert (await DiskDataStamp(tmp_path / "copy").load()).is_copy
     assert await DiskDataStamp(tmp_path / "data").load() is None
+
+
+def has_requests(folder, register):
+    objects = git("cat-file", "--batch-all-objects", "--batch", cwd=folder)
+    return b"Confidential" in objects or any(ref.startswith(PULLS_PREFIX) for ref in register.refs)
+
+
+async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        await both.here.commit(WEB, {"text": "1\n"})
+        await propose(both.here, both.shell.token)
+        await both.add()
+        await both.reaches("current")
+        for each, expected in ((both.here, True), (both.there, False)):
+            replica = await each.cluster[A].replica(RepositoryName.parse(WEB))
+            await replica.write_out()
+            assert "refs/heads/topic" in replica.register.refs
+            assert has_requests(each.cluster[A].store.path(WEB), replica.register) is expected

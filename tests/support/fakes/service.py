@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import count
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 from msgspec.structs import asdict
@@ -43,6 +44,7 @@ from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
 from node.service.offboarding.offboarding import EffectPage
+from node.service.pulls import report
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
@@ -145,6 +147,11 @@ class FakeBackups:
     remove = request_run = refresh
 
 
+class FakeReviewReport:
+    async def page(self, asked, cursor):
+        return report.Page([], None)
+
+
 class FakeOwners:
     async def rename(self, old, new, *, by):
         return RenameProgress(renamed=True, finished=True)
@@ -204,6 +211,7 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
+    pulls = SimpleNamespace(report=FakeReviewReport())
     offboarding = FakeOffboarding()
 
     async def of(self, credentials, client):

@@ -244,7 +244,7 @@ async def test_a_new_token_works_and_is_shown_once(world: SignedInSite) -> None:
 async def test_a_refused_form_is_shown_again_with_the_users_input(world: SignedInSite) -> None:
     before = await world.versions()
     for path, fields, typed, said in (
-        ("/-/new", NEW, {"name": '"><b>'}, "must be 1 to 64 letters"),
+        ("/-/new", NEW, {"name": '"><b>'}, "must be 1 to 100 letters"),
         ("/-/new", NEW, {"name": "WEB"}, "ada/WEB exists already"),
         ("/-/new", NEW, {"branch": "a..b"}, "Not done"),
         ("/-/new", NEW, {"about": "x" * 351}, "at most 350 characters"),
