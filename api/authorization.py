@@ -276,7 +276,7 @@ async def _resolve_target(access: Access, request: Request, by: Credential, on: 
     path = request.scope["route"].path
     if on is On.REPOSITORY:
         found = await access.resolve(named(request), by)
-        name = nearest(access, found, request.scope) if has_outpost_route(path) else found
+        name = nearest(access, found, request.scope) if has_outpost_route(request.scope) else found
         request.state.name = name
         return name
 

@@ -22,13 +22,17 @@ _SETTINGS = (
     "vulnerability",
     "branches/{ref}/protection",
 )
-_METADATA = ("statuses", "releases", "commits/{rev}/status")
+_METADATA = ("statuses", "releases", "commits/{rev}/status", "pulls", "issues")
 _CONSISTENCY = CONSISTENCY_HEADER.lower().encode()
 _MIN_VERSION = MIN_VERSION_HEADER.lower().encode()
 
 
-def has_outpost_route(path: str) -> bool:
-    """Whether an outpost may serve this REST route. Outposts serve only refs and contents."""
+def has_outpost_route(scope: Scope) -> bool:
+    """Whether an outpost may serve this REST request. Outposts serve only refs and contents."""
+    path: str = scope["route"].path
+    # The list of a commit's pull requests has no route of its own.
+    if path == f"{_GITHUB}commits/{{rev}}" and scope["path"].endswith("/pulls"):
+        return False
     if path.removeprefix(_GITHUB).startswith(_SETTINGS + _METADATA):
         return False
     return path in _NATIVE or (path.startswith(_GITHUB) and path != f"{_GITHUB}forks")

@@ -208,3 +208,24 @@ async def test_an_outpost_gets_the_branches_but_not_the_requests(tmp_path):
         assert "refs/heads/topic" in await w.equal()
         assert any(ref.startswith(PULLS_PREFIX) for ref in w.register().refs)
         assert not any(ref.startswith(PULLS_PREFIX) for ref in w.register("eu").refs)
+
+
+async def test_an_outposts_node_reads_and_writes_the_requests_at_home(tmp_path):
+    async with world(tmp_path) as w:
+        t = Team(w.site, w.tokens)
+        await t.branch("topic")
+        head = await t.write("topic", "new", "1\n")
+        await w.add_outpost()
+        await w.equal()
+        far = t.at(w.leader(), "bob")
+        await far("POST", "pulls", {"title": "Far", "head": "topic", "base": "main"})
+        await far("POST", "issues/1/comments", {"body": "Please read it."})
+        assert (await t.ada.get("pulls/1"))["comments"] == 1
+        assert len(await far.get(f"commits/{head}/pulls")) == 1
+
+        veto = await t.review(1, "REQUEST_CHANGES", by=t.ada)
+        await far("PUT", "pulls/1/merge", {}, 405)
+        await t.ada("PUT", f"pulls/1/reviews/{veto['id']}/dismissals", {"message": "Fine"})
+        merged = (await far("PUT", "pulls/1/merge", {})).json["sha"]
+        assert (await w.equal())["refs/heads/main"] == merged
+        assert not any(ref.startswith(PULLS_PREFIX) for ref in w.register("eu").refs)
