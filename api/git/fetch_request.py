@@ -19,6 +19,7 @@ from api.git.pkt import BadPktLine, Run, Special, framed, packets, pkt
 from api.request_log import ReadKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
+from node.service.pulls.reads import REF_PREFIX
 
 if TYPE_CHECKING:
     from hashlib import _Hash
@@ -83,6 +84,8 @@ class LsRefs:
     """The ref prefixes to list; empty means all refs.
     Invariant: they are sorted, and no prefix starts with another prefix."""
     object_format: ObjectFormat = ObjectFormat.SHA1
+    pull_prefixes: tuple[str, ...] = ()
+    """The prefixes in ``refs/pull/``, including those that a shorter prefix covers."""
 
     def wanted(self, names: Sequence[RefName]) -> Sequence[RefName]:
         """Filters the sorted ``names`` by the requested prefixes.
@@ -284,6 +287,7 @@ def _ls_refs(arguments: list[bytes]) -> LsRefs:
         symrefs=b"symrefs" in flags,
         unborn=b"unborn" in flags,
         prefixes=wanted,
+        pull_prefixes=tuple(each for each in prefixes if each.startswith(REF_PREFIX)),
     )
 
 

@@ -30,7 +30,6 @@ from node.facade import Service
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
 from node.ports.stored import Stored
 from node.protocol.model.register import Register
-from node.service.pulls.reads import REF_PREFIX
 from node.service.read.shared_answer import Waiting
 from node.service.read.upload_pack import UploadPackRequest
 
@@ -99,8 +98,8 @@ async def answer_fetch(
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
         heads = {}
-        if any(prefix.startswith(REF_PREFIX) for prefix in asked.prefixes):
-            heads = await service.pulls.reader.head_refs(register, asked.prefixes)
+        if asked.pull_prefixes:
+            heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes)
         pieces = await prepared(lambda each: ls_refs(each, asked, heads), register)
         await send_pieces(exchange, RESULT, pieces)
     else:

@@ -3,6 +3,7 @@
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from itertools import accumulate
 from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
@@ -153,11 +154,10 @@ class PullReader:
             found += [each for each in entries if each.summary.number // BLOCK == block]
         return found if len(found) >= count else await self.store.entries(register, CLOSED_REFS)
 
-    async def head_refs(self, register: Register, prefixes: Iterable[str]) -> dict[RefName, Oid]:
+    async def head_refs(self, register: Register, prefixes: Sequence[str]) -> dict[RefName, Oid]:
         """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed request
         must be asked for by its number, because garbage collection may have removed its head, and
         a fetch of all would then fail."""
-        prefixes = tuple(each for each in prefixes if each.startswith(REF_PREFIX))
         heads = {
             each.number: tip
             for each in await self.open_summaries(register)
@@ -169,7 +169,8 @@ class PullReader:
             if entry:
                 heads[number] = entry.summary.head_oid
         refs = {RefName(f"{REF_PREFIX}{number}/head"): oid for number, oid in heads.items()}
-        return {ref: refs[ref] for ref in sorted(refs) if ref.startswith(prefixes)}
+        wanted = set(prefixes)
+        return {ref: refs[ref] for ref in sorted(refs) if not wanted.isdisjoint(accumulate(ref))}
 
     async def with_pushers(self, register: Register, pull: Pull) -> Pull:
         """Adds who has pushed since the last write. If the history does not reach back so far, a

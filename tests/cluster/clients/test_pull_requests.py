@@ -121,6 +121,6 @@ def test_pygithub_takes_a_change_from_its_branch_to_its_merge(ssh, unused, objec
 
     git("clone", "--quiet", ssh.url(3, name), "clone", cwd=tmp_path)
     clone = Work(tmp_path / "clone")
-    clone.git("fetch", "--quiet", "origin", "pull/2/head")
+    clone.git("fetch", "--quiet", "origin", "pull/2/head", "refs/pull/*:refs/pull/*")
     clone.git("fsck", "--strict")
     assert clone.git("log", "--format=%s").out == "Add topic\nOther (#2)\nBegin\n"
