@@ -4,14 +4,14 @@ The history names the credential of each push, which a commit's author does not 
 goes back from the present, until the branch was at a commit whose pushers need not be found again.
 """
 
-from collections.abc import Collection
+from collections.abc import Collection, Iterator
 from contextlib import aclosing
 from typing import NamedTuple
 
 from node.access.rules import client_of
 from node.common.bounded_dict import BoundedDict
-from node.protocol.model.change import Change
-from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.pulls.edits import joined
@@ -45,34 +45,45 @@ class Pushers:
             earlier = Found((), is_complete=False)
 
         versions = range(searched_to + 1, version + 1)
-        found = await self._search(register, ref, known, versions[-CHANGES_MAX:])
+        found = await self._search(
+            register, ref, known, versions[-CHANGES_MAX:], has_existed=earlier.is_complete
+        )
         if not found.is_complete and len(versions) <= CHANGES_MAX:
             found = Found(joined(earlier.pushers, found.pushers), earlier.is_complete)
         self._searches[key] = version, found
         return found
 
     async def _search(
-        self, register: Register, ref: RefName, known: Collection[Oid], versions: range
+        self,
+        register: Register,
+        ref: RefName,
+        known: Collection[Oid],
+        versions: range,
+        *,
+        has_existed: bool,
     ) -> Found:
+        """A restore only puts back what others have pushed, so it is no pusher. But any cluster
+        admin can mark a push as a restore's, so the mark counts only on a branch's very first push.
+        ``has_existed`` says that this push is before ``versions``."""
         pushers: list[str] = []
+        is_restored = False
         async with aclosing(self._history.backward(register, versions)) as entries:
             async for entry in entries:
-                if _collect(entry.change, ref, known, pushers):
-                    return Found(joined(reversed(pushers)), is_complete=True)
+                for request, update in _moves(entry.change, ref):
+                    is_marked = (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
+                    is_restored = is_marked and update.old == ZERO_OID and not has_existed
+                    if not update.deletes:
+                        pushers.append(client_of(request.actor) or request.actor)
+                    if update.old in known and not is_restored:
+                        return Found(joined(reversed(pushers)), is_complete=True)
+        if is_restored:
+            pushers.pop()
         return Found(joined(reversed(pushers)), is_complete=False)
 
 
-def _collect(change: Change, ref: RefName, known: Collection[Oid], pushers: list[str]) -> bool:
-    """Adds the change's pushers, and returns whether one has moved the branch from ``known``."""
+def _moves(change: Change, ref: RefName) -> Iterator[tuple[Request, RefUpdate]]:
+    """Yields the change's moves of the ref, newest first."""
     for request in reversed(change.requests):
-        # A restore only puts back what others have pushed.
-        if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
-            continue
         for update in request.updates:
-            if update.ref != ref or update.old == update.new:
-                continue
-            if not update.deletes:
-                pushers.append(client_of(request.actor) or request.actor)
-            if update.old in known:
-                return True
-    return False
+            if update.ref == ref and update.old != update.new:
+                yield request, update

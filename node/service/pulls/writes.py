@@ -182,9 +182,7 @@ class PullWriter:
     ) -> Written[Value] | None:
         register = attempt.register
         prepared = await self.prepare(attempt, before, edited, counter)
-        # A quota must not keep anybody from deleting a comment, or from stopping a merge.
-        adds_text = before is None or bool(edited and edited.comments)
-        size_bytes = size_of(prepared.built.pack) if adds_text else 0
+        size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, right)
             outcome = await self._metadata.submit(
@@ -207,3 +205,11 @@ class PullWriter:
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
         store = self._reader.store
         return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)
+
+
+def _adds_text(before: Stored | None, edited: Edited | None) -> bool:
+    """Only such a write needs room in a quota. So a full quota keeps nobody from deleting a
+    comment, from shortening a description, or from giving a verdict without a text."""
+    if before is None or edited is None:
+        return True
+    return bool(edited.comments) or len(edited.pull.body or "") > len(before.pull.body or "")

@@ -204,6 +204,39 @@ async def test_stock_git_imports_and_restores_obey_the_rule(tmp_path, capsys):
         assert BY_MERGE in said
 
 
+@pytest.mark.parametrize("recreates", [False, True])
+async def test_an_admin_who_marks_a_push_as_a_restores_is_still_a_pusher(
+    tmp_path, capsys, recreates
+):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await furnished(here, {MAIN: REVIEWED})
+        await here.edit({"ada": {"admin": True}})
+        ada, bob, _ = clients(here)
+        pull = await opened(bob)
+        client = here.client(WEB)
+        tree_and_parent = "topic^{tree}", "-p", "topic"
+        commit = git("-C", client, "commit-tree", "-m", "Unread", *tree_and_parent).strip()
+        if recreates:
+            await ada("DELETE", "git/refs/heads/topic")
+        words = "push", "-o", "restored-refs", shell.remote(WEB, "ada-all")
+        await asyncio.to_thread(git, "-C", client, *words, f"{commit}:refs/heads/topic")
+        await ada("POST", f"{pull}/reviews", {"event": "APPROVE"})
+        assert "ada has pushed to topic" in await refusal(ada, "PUT", f"{pull}/merge", {}, 405)
+
+
+async def test_a_full_quota_refuses_new_text_but_not_a_verdict_or_a_removal(tmp_path):
+    async with site(tmp_path) as here:
+        await furnished(here, {MAIN: REVIEWED})
+        ada, bob, _ = clients(here)
+        pull = await opened(bob)
+        await bob("PATCH", pull, {"body": "A secret"})
+        await here.edit({WEB: {"quota_bytes": 1}})
+        await bob("PATCH", pull, {"body": "A longer description"}, 413)
+        await bob("PATCH", pull, {"body": "Gone"})
+        await ada("POST", f"{pull}/reviews", {"event": "REQUEST_CHANGES"})
+        await bob("PATCH", pull, {"state": "closed"})
+
+
 async def test_a_push_over_ssh_is_refused(tmp_path):
     async with ssh_site(tmp_path) as here:
         await here.site.commit("ada/web", {"b": "1"}, branch="topic", onto=here.tip)
