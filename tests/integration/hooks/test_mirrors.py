@@ -21,6 +21,7 @@ from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from node.storage.data_stamp import FILE, DiskDataStamp
+from tests.support.github import WEB
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, push_to, stream
 from tests.support.in_process.site import site, words
