@@ -117,7 +117,7 @@ async def test_a_wiki_is_renamed_transferred_trashed_and_undeleted_with_its_repo
         )
         assert (
             "shorter name"
-            in (await shell.run(f"repo rename acme/shop corp/{'x' * 62}", code=2)).err
+            in (await shell.run(f"repo rename acme/shop corp/{'x' * 98}", code=2)).err
         )
         await shell.run("repo rename acme/shop corp/shop")
         assert live(here) == ["corp/shop", "corp/shop.wiki", "corp/taken.wiki"]
