@@ -8,7 +8,6 @@ import subprocess
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 
@@ -44,11 +43,7 @@ def nobody(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         monkeypatch.delenv(name)
     monkeypatch.setenv("HOME", str(tmp_path))
     monkeypatch.setenv("GIT_CONFIG_NOSYSTEM", "1")
-    monkeypatch.setattr(
-        wallet,
-        "processes",
-        SimpleNamespace(running=lambda node: None if node.port == 4003 else node),
-    )
+    monkeypatch.setattr(wallet, "_is_running", lambda node: node.port != 4003)
 
 
 @pytest.fixture
