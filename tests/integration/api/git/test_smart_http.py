@@ -725,9 +725,18 @@ async def test_a_long_wait_sends_progress_or_else_keepalives(
 async def test_a_submitted_push_continues_after_its_client_disconnects(
     app: SmartHttp, service: GitNode
 ) -> None:
+    ref = "refs/heads/x"
+    pushed = asyncio.Event()
+    place = service.place
+
     async def lost(event: dict[str, Any]) -> None:
-        if event.get("more_body"):  # blocks only on the chunks of a streamed body
-            await asyncio.Event().wait()  # the client never reads
+        """The client never reads, and its connection is reset only after the push."""
+        if event.get("more_body"):
+            await pushed.wait()
+
+    async def place_and_announce(name: str) -> None:
+        await place(name)
+        pushed.set()
 
     async def talk(progress: Callable[[str], None]) -> None:
         for n in range(5000):
@@ -735,10 +744,11 @@ async def test_a_submitted_push_continues_after_its_client_disconnects(
         await asyncio.sleep(0)
 
     delay(service, talk)
-    await push(app, push_of(service, "refs/heads/x"), sent=lost)
-    assert git(
-        "rev-parse", "refs/heads/x", cwd=service.bare("alice/project")
-    ).decode().strip() == main_of(service)
+    service.place = place_and_announce
+    await push(app, push_of(service, ref), sent=lost)
+    assert git("rev-parse", ref, cwd=service.bare("alice/project")).decode().strip() == main_of(
+        service
+    )
 
 
 # ---------------------------------------------------------------- fetches
