@@ -14,6 +14,7 @@ from api.authorization import ANYBODY, EVERYBODY, Authorizer, Needs, On
 from api.freshness import CONSISTENCY_HEADER, MIN_VERSION_HEADER, freshness_of
 from api.github import contents, graphql, refs, releases, repositories, root, statuses
 from api.github.pulls import routes as pulls
+from api.github.pulls.requests import commit_or_its_requests
 from api.github.pushes import UNKNOWN
 from api.github.request import PREFIX, ApiRequest, Backend, from_terraform
 from api.github.settings import routes as settings
@@ -100,7 +101,7 @@ ROUTES = (
     Route("GET", _ONE + "/releases/{release}/assets", FETCH, releases.assets),
     Route("POST", _ONE + "/releases/{release}/assets", WRITE, releases.upload_asset),
     Route("GET", _ONE + "/commits", FETCH, contents.log),
-    Route("GET", _ONE + "/commits/{rev:path}", FETCH, contents.commit),
+    Route("GET", _ONE + "/commits/{rev:path}", FETCH, commit_or_its_requests),
     Route("GET", _ONE + "/compare/{rev:path}", FETCH, contents.compare),
     Route("POST", _ONE + "/merges", WRITE, contents.merge),
     Route("GET", _ONE + "/git/blobs/{rev}", FETCH, partial(contents.read_object, "blob")),

@@ -7,7 +7,6 @@ from msgspec import Struct
 from starlette.responses import RedirectResponse, Response
 from starlette.types import ASGIApp
 
-from api.github.pulls.requests import of_commit
 from api.github.pushes import branch_ref, store, write_ref
 from api.github.request import JSON, NO_REV, ApiRequest
 from api.github.root import not_offered
@@ -130,11 +129,6 @@ async def commit(req: ApiRequest) -> Response:
     paging = req.paging(COMMIT_FILES)
     rev = await req.revision(req.parts["rev"])
     if not rev.oid:
-        # A route for this would hide a branch such as fix/pulls.
-        if rev.word.endswith("/pulls"):
-            named = await req.revision(rev.word.removesuffix("/pulls"))
-            found = await req.run("navigate", named, "^{commit}") if named.oid else named
-            return await of_commit(req, found.oid)
         if _BELOW_COMMIT.fullmatch(rev.word):
             raise not_offered(req.request.scope["path"])
         req.require_refs()

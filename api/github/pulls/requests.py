@@ -6,6 +6,7 @@ from msgspec import UNSET, UnsetType
 from starlette.responses import Response
 
 from api.github import repositories
+from api.github.contents import commit as show_commit
 from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
 from api.github.request import ApiRequest
@@ -76,9 +77,15 @@ async def index(req: ApiRequest) -> Response:
     return await _listed(req, wanted)
 
 
-async def of_commit(req: ApiRequest, commit: str) -> Response:
-    """Lists the requests that have landed a commit, or whose head it is."""
-    return await _listed(req, Selection("all", commit=commit)) if commit else req.answer([])
+async def commit_or_its_requests(req: ApiRequest) -> Response:
+    """``/commits/{rev}/pulls`` lists the requests that have landed a commit, or whose head it is.
+    A route of its own would hide a branch such as fix/pulls."""
+    path = req.parts["rev"]
+    if not path.endswith("/pulls") or (await req.revision(path)).oid:
+        return await show_commit(req)
+    named = await req.revision(path.removesuffix("/pulls"))
+    found = await req.run("navigate", named, "^{commit}") if named.oid else named
+    return await _listed(req, Selection("all", commit=found.oid)) if found.oid else req.answer([])
 
 
 async def _listed(req: ApiRequest, wanted: Selection) -> Response:

@@ -1,7 +1,6 @@
 """GitHub's JSON for pull requests, reviews and comments."""
 
 from api.github import repositories
-from api.github.repositories import user_of
 from api.github.request import ApiRequest
 from node.access.actors import Actor
 from node.access.rules import Right, client_of
@@ -180,7 +179,7 @@ def _comment(req: ApiRequest, comment: Comment, prefix: str) -> Json:
 
 
 def user(req: ApiRequest, login: str) -> Json:
-    return user_of(req, people.present(req.access_state, login))
+    return repositories.user_of(req, people.present(req.access_state, login))
 
 
 def _by(req: ApiRequest, login: str) -> Json:

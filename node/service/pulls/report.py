@@ -29,7 +29,13 @@ from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS
 from node.pulls.records import Pull, branch_ref
 from node.replica.history import HistoryReader
-from node.service.pulls.rule_history import Cover, RuleHistory, all_versions, versions_of
+from node.service.pulls.rule_history import (
+    CHANGES_MAX,
+    Cover,
+    RuleHistory,
+    all_versions,
+    versions_of,
+)
 from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
 from node.service.write.restores import CREATION_WITHIN
 
@@ -272,7 +278,10 @@ class ReviewReport:
 
 _LAPSES = {
     Cover.NONE: (Finding.NO_RULE, "no rule required an approval"),
-    Cover.UNKNOWN: (Finding.UNKNOWN, "the history that shows the rules is lost, or too long"),
+    Cover.UNKNOWN: (
+        Finding.UNKNOWN,
+        f"the history that shows the rules is lost, or has more than {CHANGES_MAX:,} changes",
+    ),
 }
 
 

@@ -9,7 +9,7 @@ import pytest
 from node.access.edit import TokenExists
 from node.access.entries import PART_PREFIX
 from node.access.log import concerns
-from node.access.records import RecordRefused, for_logs
+from node.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
 from node.access.rules import Credential, Right, Ruling
 from node.access.tokens import sha256_of
 from node.command.audit.rights import Rights
@@ -165,7 +165,7 @@ async def test_parts_follow_their_repository_and_are_removed_with_it(monkeypatch
 
 
 @simulated
-async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
+async def test_the_log_shows_the_changed_entries_and_the_audit_reads_all_entries():
     async with HookCluster() as world:
         await crowded(world)
         await world.edit({WEB: {"grants": {"p1": None, "p2": "write"}}})
@@ -190,7 +190,11 @@ async def test_the_log_shows_the_changed_entries_and_the_audit_adds_them_up():
         assert for_logs(drop.after) == {"total": {"grants": 110}}
         assert [concerns(edit, name) for name in ("p1", "p2", "p3")] == [True, True, False]
         rights = Rights()
-        rights.apply(changes)
+        replica = await world[A].replica(ACCESS_REPOSITORY)
+        register = replica.register
+        tags = {tag: ref.oid for tag, ref in register.refs.items()}
+        blobs = await replica.read_blobs(register, set(tags.values()))
+        assert not list(rights.load(tags, lambda _: blobs))
         given = {each["account"]: each["rights"] for each in rights.accounts()}
         assert [given[name] for name in ("p1", "p2", "p3")] == [
             [],

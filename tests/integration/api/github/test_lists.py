@@ -88,11 +88,11 @@ async def check_root(here, ada, bob, guest):
     assert (await ada.get("commits/fix/pulls"))["sha"] == tip
     await ada("DELETE", "git/refs/heads/fix/pulls", status=204)
     await ada("GET", f"{V3}/repos/acme/absent/pulls", status=404)
-    refused = await ada("POST", "pulls", {"head": "topic", "base": "main"}, status=404)
+    refused = await ada("POST", "issues", {"title": "A bug"}, status=404)
     assert EXCLUDED in refused.json["message"]
     for path in (
-        "pulls/1",
-        "issues/1/comments",
+        "labels",
+        "milestones",
         f"{V3}/search/issues",
         f"{V3}/applications/x/token",
     ):

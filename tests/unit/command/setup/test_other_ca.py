@@ -174,7 +174,8 @@ def test_a_second_login_keeps_the_saved_ca_only_if_the_cluster_still_uses_it(tmp
         with serving(node) as served:
             store.save(store.Login((served.url,)), "ada", "old", trust.read_ca(node / authority.CA))
             login.login([served.url], None, Output())
-            return f'[http "{served.url}"]' in (store.folder() / "gitconfig").read_text()
+            settings = (store.folder() / "gitconfig").read_text()
+            return f'[http "{served.url}"]\n\tsslCAInfo' in settings
 
     assert git_has_ca_after_login()
     install(live, node)
