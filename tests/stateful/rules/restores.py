@@ -4,6 +4,7 @@ commands that achieve this."""
 import time
 from copy import deepcopy
 from dataclasses import replace
+from itertools import count
 
 from tests.stateful.rules import backups, logins, refs, repositories, rule, settings, situation
 from tests.stateful.scenario import NoEffect, require, require_equal
@@ -80,16 +81,21 @@ def _interrupt_restore(s, about=""):
     name, repository = s.repository()
     repositories.delete_permanently(s, name)
     options = s.pick(((), ("--only", name)))
-    step = s.pick((1, 2, 2, 3, 3, 4))
-    s.cluster.record(f"the next restore is killed before its write number {step + 1}")
+    first_step = s.pick((1, 2, 2, 3, 3, 4))
 
     def first_run():
         result = s.cluster.operate("restore", backups.folder_of(s), *options, "--json")
         if result.out:
             s.backups.left_out = result.json["left_out"]
 
-    if not killed_before(step, first_run, files=False, processes=False):
-        s.cluster.record("it has ended before that")
+    # A restore may record its start before it creates the repository.
+    for step in count(first_step):
+        s.cluster.record(f"the next restore is killed before its write number {step + 1}")
+        if not killed_before(step, first_run, files=False, processes=False):
+            s.cluster.record("it has ended before that")
+            break
+        if name in s.listed():
+            break
     s.backups.restore_interrupted = True
     for new in sorted(s.listed().keys() - s.model.live.keys()):
         s.model.unfinished[new] = deepcopy(next(_saved_as(s, new)))
