@@ -183,6 +183,8 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
         assert [each["body"] for each in saved(2)["line_comments"]] == ["Why?"]
         (comment,) = saved(2)["conversation"]
         await t.rita("DELETE", f"issues/comments/{comment['id']}")
+        # The nodes' clocks are years behind, so the export relies on a later updated_at.
+        await asyncio.sleep(1)
         await t.rita("POST", "issues/1/comments", {"body": "Late"}, 201)
         await shell.run(f"repo mirror {WEB} {mirror}")
         assert [len(saved(number)["conversation"]) for number in (1, 2)] == [1, 0]
