@@ -20,7 +20,7 @@ from hypothesis import HealthCheck, settings
 # Failed assertions in the shared helpers then show their values. This must precede their import.
 pytest.register_assert_rewrite("tests.support")
 
-from tests.support import long_shares  # noqa: E402
+from tests.support import long_shares, namespace  # noqa: E402
 from tests.support.route_fields import sharing_route_fields  # noqa: E402
 
 # Hypothesis fails an example that takes over 0.2 s, but on a busy machine even correct code can be
@@ -44,6 +44,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         metavar="COMMIT",
         help="of the long tests, run only the share that this commit ID chooses",
     )
+    parser.addoption(namespace.INSIDE, action="store_true", help="set by the mark loopback_only")
     parser.addoption(
         "--rewrite-seconds",
         action="store_true",
@@ -100,6 +101,22 @@ def pytest_collection() -> Iterator[None]:
 def _shared_route_fields() -> Iterator[None]:
     with sharing_route_fields():
         yield
+
+
+# ---------------------------------------------------------------- network namespaces
+
+
+def pytest_sessionstart(session: pytest.Session) -> None:
+    if session.config.getoption(namespace.INSIDE):
+        namespace.enable_loopback()
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True, specname="pytest_collection_modifyitems")
+def pytest_confine_tests(config: pytest.Config, items: list[pytest.Item]) -> Iterator[None]:
+    """Runs before the other plugins, so that they select, group and order the stand-ins."""
+    if not config.getoption(namespace.INSIDE):
+        namespace.replace_marked(items)
+    return (yield)
 
 
 # ---------------------------------------------------------------- side by side
@@ -171,6 +188,8 @@ def _turn(item: pytest.Item) -> int:
 def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
     """Runs each test under a file lock. Tests marked ``alone`` lock exclusively.
     Waiting does not count toward the timeout."""
+    if item.config.getoption(namespace.INSIDE):
+        return (yield)  # the stand-in holds the lock
     with open(__file__) as file:
         fcntl.flock(file, fcntl.LOCK_EX if item.get_closest_marker("alone") else fcntl.LOCK_SH)
         return (yield)

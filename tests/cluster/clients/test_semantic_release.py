@@ -17,6 +17,7 @@ PROGRAM = shutil.which("semantic-release", path=OWN_FOLDER) or shutil.which("sem
 
 pytestmark = [
     pytest.mark.long,
+    pytest.mark.loopback_only,
     pytest.mark.skipif(not PROGRAM, reason="it is not installed; run: make semantic-release"),
 ]
 

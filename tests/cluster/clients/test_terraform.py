@@ -19,9 +19,16 @@ from tests.support.github import file
 from tests.support.values.ssh import public_line
 from tests.support.waiting import wait
 
-pytestmark = [pytest.mark.cluster, pytest.mark.slow, pytest.mark.long]
-
 PREFIX = ROOT / ".venv/terraform"
+
+pytestmark = [
+    pytest.mark.cluster,
+    pytest.mark.long,
+    pytest.mark.loopback_only,
+    pytest.mark.skipif(
+        not (PREFIX / "bin/tofu").exists(), reason="OpenTofu is missing: run tools/terraform"
+    ),
+]
 
 CONFIGURATION = """
 terraform {
@@ -127,8 +134,6 @@ def receiver():
 
 @pytest.fixture
 def nodes(tmp_path, receiver):
-    if not (PREFIX / "bin/tofu").exists():
-        pytest.skip("OpenTofu is missing: run tools/terraform")
     made = Cluster(tmp_path, "direct", base_port=free_port_range(4))
     env = {
         "GITQUORUM_ACCESS": "tokens",
