@@ -29,6 +29,7 @@ from api.web import (
 )
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
+from api.web.pulls import conversation
 from node.access.rules import Right
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
@@ -42,6 +43,8 @@ FULL_TOKEN = Needs(Right.ADMIN, On.SELF)
 VISITOR = Needs(Right.NONE, On.SELF)
 """For pages that need no sign-in, but do need current access records.
 ``EVERYBODY`` pages need neither."""
+
+_PULL = "/pull/(?P<number>[0-9]{1,10})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,6 +119,7 @@ ADDRESSES = (
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
+    _of(f"{_PULL}/?", FETCH, conversation.show),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(
         "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",

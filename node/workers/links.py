@@ -43,6 +43,13 @@ class Links:
     def compare(self, base: str, topic: str) -> str:
         return f"{self.root}/{self.repository}/compare/{quote(base)}...{quote(topic)}"
 
+    def pull(self, number: int, tab: str = "") -> str:
+        return self(f"pull/{number}/{tab}")
+
+    def new_pull(self, branch: str, base: str = "") -> str:
+        """Returns the page that opens a request for a branch, or leads to its open one."""
+        return self(f"pull/new/{quote(branch)}") + (base and f"?base={quote(base)}")
+
     def release(self, tag: str, asset: str = "") -> str:
         return self(
             f"releases/download/{quote(tag)}/{quote(asset)}"

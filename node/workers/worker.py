@@ -14,7 +14,8 @@ import msgspec
 
 from node.workers.budget import Budget
 from node.workers.git import Git, TooMuch, Unreadable
-from node.workers.html import pages
+from node.workers.html import comments, pages
+from node.workers.html.comments_job import CommentsJob
 from node.workers.html.formatting import templates
 from node.workers.html.job import PageJob
 from node.workers.jobs import HEAD_BYTES, MEMORY_BYTES, Limits, Result, framed
@@ -23,12 +24,16 @@ from node.workers.objects.calls import Call, Search
 from node.workers.pulls import operations as pull_operations
 from node.workers.pulls.jobs import PullJob
 
+AnyJob = PageJob | Call | Search | PullJob | CommentsJob
 
-def run(job: PageJob | Call | Search | PullJob, budget: Budget) -> Result:
+
+def run(job: AnyJob, budget: Budget) -> Result:
     git = Git(job.folder, budget)
     try:
         if isinstance(job, PageJob):
             return pages.run(git, job)
+        if isinstance(job, CommentsJob):
+            return comments.run(job, budget)
         if isinstance(job, PullJob):
             return pull_operations.run(git, job)
         return operations.run(git, job) if isinstance(job, Call) else search.run(git, job)
@@ -54,7 +59,7 @@ def main() -> None:
     _send(Result())  # tells the pool that this worker is ready
     while frame := _receive():
         budget = Budget(msgspec.msgpack.decode(frame, type=Limits), _announce)
-        job = msgspec.msgpack.decode(_receive(), type=PageJob | Call | Search | PullJob)
+        job = msgspec.msgpack.decode(_receive(), type=AnyJob)
         with budget.enforced():
             result = run(job, budget)
         result.worked_s = budget.worked_s

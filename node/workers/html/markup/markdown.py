@@ -18,6 +18,11 @@ def to_html(text: str) -> str:
     return str(_MARKDOWN.render(text))
 
 
+def comment_to_html(text: str) -> str:
+    """As on GitHub, a comment keeps its line breaks."""
+    return str(_COMMENTS.render(text))
+
+
 def _highlighted(code: str, label: str, attributes: str) -> str:
     """Finds the language in a label such as ``js{4}``, ``rust,ignore`` or ``{python}``."""
     language = _LANGUAGE.search(label)
@@ -31,6 +36,11 @@ def _replace_emoji(state: StateCore) -> None:
                 token.content = _EMOJI.sub(lambda found: Emoji.replace(found[0]), token.content)
 
 
-_MARKDOWN = MarkdownIt("commonmark", {"highlight": _highlighted}).use(gfm_plugin)
-_MARKDOWN.use(site_generators_plugin)
-_MARKDOWN.core.ruler.push("emoji", _replace_emoji)
+def _parser(*, breaks: bool) -> MarkdownIt:
+    parser = MarkdownIt("commonmark", {"highlight": _highlighted, "breaks": breaks}).use(gfm_plugin)
+    parser.core.ruler.push("emoji", _replace_emoji)
+    return parser
+
+
+_MARKDOWN = _parser(breaks=False).use(site_generators_plugin)
+_COMMENTS = _parser(breaks=True)

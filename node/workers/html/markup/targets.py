@@ -32,16 +32,12 @@ class Resolver(Protocol):
         ``ids`` are the document's anchors."""
 
 
-class Targets:
-    """Resolves a document's links.
-    The document is in ``folder``, within the commit or tree ``top``."""
+class UncheckedTargets:
+    """Resolves the links of a text in ``folder``, and assumes that their targets exist."""
 
-    def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
-        self._git = git
-        self._top = top
+    def __init__(self, links: Links, folder: str = ".") -> None:
         self._links = links
         self._folder = folder
-        self._listings: dict[str, dict[str, Entry]] = {}
 
     def address(self, given: str, page: str = "files", ids: Container[str] = ()) -> str:
         try:
@@ -70,6 +66,20 @@ class Targets:
         if _LINES.fullmatch(parts.fragment):
             fragment = f"?source=1#{parts.fragment}"
         return self._links.to(page, path) + (fragment if page == "files" else "")
+
+    def _exists(self, path: str, *, as_file: bool) -> bool:
+        return True
+
+
+class Targets(UncheckedTargets):
+    """Resolves a document's links.
+    The document is in ``folder``, within the commit or tree ``top``."""
+
+    def __init__(self, git: Git, top: str, links: Links, folder: str) -> None:
+        super().__init__(links, folder)
+        self._git = git
+        self._top = top
+        self._listings: dict[str, dict[str, Entry]] = {}
 
     def _exists(self, path: str, *, as_file: bool) -> bool:
         if not path:

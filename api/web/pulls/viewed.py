@@ -1,0 +1,77 @@
+"""The request that a page shows, and the header that its tabs share (``pull_header.html``)."""
+
+from dataclasses import dataclass
+from functools import cache, partial
+from typing import Any, Literal
+
+from api.web.page_request import Page, PageRequest
+from api.web.pull_commits import WorkerCommits
+from node.access.rules import Right
+from node.membership.upgrade import UpgradeRefused
+from node.protocol.features import Feature
+from node.pulls import people
+from node.pulls.records import Pull, Size
+from node.service.pulls.store import Stored
+from node.workers.charsets import visible
+
+Tab = Literal["conversation", "commits", "files"]
+
+
+class Viewer:
+    """What a page offers to its viewer. The service checks every write again."""
+
+    def __init__(self, req: PageRequest) -> None:
+        state = req.service.access.state
+        repository = req.register.repository
+        self.present = cache(partial(people.present, state))
+        """Returns the present name of a stored login."""
+        self.login = self.present(people.login_of(req.who)) if req.signed_in else ""
+        self.is_archived = state.repository(repository).archived
+        can_change = req.is_open or (req.who.may >= Right.WRITE and not self.is_archived)
+
+        def may(right: Right) -> bool:
+            return can_change and (req.is_open or req.may(right, repository))
+
+        self.may_comment = may(Right.READ)
+        self.may_write = may(Right.WRITE)
+        self.is_admin = may(Right.ADMIN)
+
+    def wrote(self, author: str) -> bool:
+        return self.present(author) == self.login
+
+
+@dataclass(frozen=True, slots=True)
+class Viewed:
+    """A request with its branches' present tips. Templates know it as ``view``."""
+
+    stored: Stored
+    size: Size
+    viewer: Viewer
+
+    @property
+    def pull(self) -> Pull:
+        return self.stored.pull
+
+
+def require_level(req: PageRequest) -> None:
+    """Raises ``UpgradeRefused`` if the cluster cannot have pull requests yet."""
+    level = req.service.status.state().levels.active
+    if refusal := Feature.PULL_REQUESTS.refusal("a pull request", level):
+        raise UpgradeRefused(refusal)
+
+
+async def viewed(req: PageRequest) -> Viewed:
+    """Reads the request whose number is in the address. Raises ``NodeError``."""
+    require_level(req)
+    reader = req.service.pulls.reader
+    stored = await reader.get(req.register, int(req.parts["number"]))
+    size = await reader.size_of(req.register, stored.pull, WorkerCommits(req))
+    return Viewed(stored, size, Viewer(req))
+
+
+def pull_page(
+    req: PageRequest, view: Viewed, template: str, tab: Tab, *, status: int = 200, **values: Any
+) -> Page:
+    """Renders a template that extends ``pull_header.html``."""
+    title = visible(f"{view.pull.title} · #{view.pull.number}")
+    return req.page(template, title, status=status, tab="pulls", view=view, pull_tab=tab, **values)
