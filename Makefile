@@ -146,7 +146,7 @@ bench-%: setup ## a benchmark in bench/, such as bench-names; ARGS=--help
 
 generate-images: browser
 generate-%: setup ## a generated part of docs/, such as generate-openapi or generate-images
-	$(PY) docs/generate_$*.py
+	$(PY) -m tools.generate.$*
 
 fixtures: setup clients ## record a release's compatibility fixtures; RELEASE=COMMIT CHECKOUT=PATH
 	$(PY) -m tests.compatibility.record $(RELEASE) $(CHECKOUT)

@@ -4,7 +4,7 @@ uses.
 Exchanges, queues and their arguments come from ``topology.py``, kinds and sizes from ``kinds.py``,
 and the envelope from ``codec.py``. Bodies come from the message classes, and properties and headers
 from ``publisher.py``. Messages sent over direct HTTP are not included.
-``docs/generate_asyncapi.py`` writes this document for one node to ``docs/asyncapi.json``.
+``make generate-asyncapi`` writes this document for one node to ``docs/asyncapi.json``.
 
 Each AMQP message is one envelope. The last word of its routing key names the content: one message
 of that kind, or several.

@@ -1,7 +1,7 @@
 """The OpenAPI document: FastAPI's description of the routes, extended with further details and an
 example of every response.
 
-``docs/generate_openapi.py`` writes it to ``docs/openapi.json``, and a test compares the two.
+``make generate-openapi`` writes it to ``docs/openapi.json``, and a test compares the two.
 """
 
 import json

@@ -19,7 +19,7 @@ from tests.compatibility import checkout
 from tests.proofs.claims import OLD_RELEASES, PROOFS, TABLES
 from tests.proofs.page import rows_of, table
 from tests.proofs.runs import Results, run_all
-from tools.generated import filled
+from tools.generate.pages import filled
 
 PAGE = ROOT / "docs/internals/verification.md"
 

@@ -28,7 +28,7 @@ def run(*command: str) -> None:
     "part", ["settings", "metrics", "levels", "asyncapi", "architecture", "commands"]
 )
 def test_the_generated_parts_of_the_manual_are_up_to_date(part) -> None:
-    run(sys.executable, f"docs/generate_{part}.py", "--check")
+    run(sys.executable, "-m", f"tools.generate.{part}", "--check")
 
 
 def test_only_the_table_of_features_names_cluster_levels() -> None:

@@ -23,7 +23,7 @@ OPERATIONS = [
 
 def test_the_checked_in_openapi_document_matches_the_code() -> None:
     committed = ROOT / "docs" / "openapi.json"
-    assert committed.read_text() == openapi.text(bare_app()), "run: python docs/generate_openapi.py"
+    assert committed.read_text() == openapi.text(bare_app()), "run: make generate-openapi"
 
 
 def test_the_openapi_document_lists_exactly_the_public_paths() -> None:

@@ -2,16 +2,15 @@
 A test runs it with ``--check``."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 from broker.codec import VERSIONS
 from node.backup.folder.backup_set import format_at
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.storage.journal.levels import FORMATS
-from tools.generated import filled, write_or_check
+from tools.generate.pages import DOCS, filled, write_or_check
 
-PAGE = Path(__file__).parent / "run/upgrading.md"
+PAGE = DOCS / "run/upgrading.md"
 RELEASES = {
     1: ("bc91165", ""),
     2: ("0.3.0", "Adding nodes, regions, renames, the trash"),

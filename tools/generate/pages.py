@@ -1,11 +1,12 @@
-"""What the scripts ``docs/generate_*.py`` share: filling in the marked parts of a page, and writing
-or checking it."""
+"""Fills in the marked parts of a page, and writes or checks it."""
 
 import re
 import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+ROOT = Path(__file__).parents[2]
+DOCS = ROOT / "docs"
 MARKS = "<!-- generated: {} -->\n", "<!-- end: {} -->"
 
 

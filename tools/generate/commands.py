@@ -5,7 +5,6 @@ It reads the declarations and not the printed help, so the terminal's width does
 
 import re
 from collections.abc import Iterator
-from pathlib import Path
 from typing import get_args
 
 from typer.core import TyperCommand, TyperGroup
@@ -15,9 +14,9 @@ from node.__main__ import app
 from node.command.commands import SECTIONS
 from node.command.help import Row, arguments_of, options_of
 from node.command.options import At, Json, Yes
-from tools.generated import filled, with_urls_as_code, write_or_check
+from tools.generate.pages import DOCS, filled, with_urls_as_code, write_or_check
 
-PAGE = Path(__file__).parent / "reference/commands.md"
+PAGE = DOCS / "reference/commands.md"
 COMMON = tuple(get_args(each)[1].help for each in (At, Json, Yes))
 """The help texts of the options that the page explains only once."""
 CODE = re.compile(r"((?<![\w-])--[a-z][a-z0-9-]*|\b[A-Z]+_[A-Z_]+\b)")

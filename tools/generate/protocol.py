@@ -1,7 +1,7 @@
 """Fills the generated parts of ``node/protocol/STATES.md``: diagrams from the machines' tables,
 numbers from ``quorum.py``.
 
-``python docs/generate_protocol.py`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks
+``make generate-protocol`` rewrites them, and ``tests/tidy/test_protocol_docs.py`` checks
 them. The text between each pair of markers is generated.
 """
 
@@ -16,12 +16,12 @@ from node.membership import states as membership
 from node.protocol.consensus import coordinator_states, session
 from node.protocol.model.quorum import blocking, majority
 from node.protocol.recovery import rejoin_states
-from tools.generated import filled, write_or_check
+from tools.generate.pages import ROOT, filled, write_or_check
 
 S = TypeVar("S", bound=Enum)
 T = TypeVar("T", bound=Enum)
 
-DOCUMENT = Path(__file__).parents[1] / "node/protocol/STATES.md"
+DOCUMENT = ROOT / "node/protocol/STATES.md"
 
 
 def diagram(table: Mapping[S, Mapping[T, S]], first: S, last: S) -> str:

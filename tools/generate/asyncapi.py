@@ -1,12 +1,11 @@
 """Writes ``asyncapi.json`` from ``tools.asyncapi``; a test runs it with ``--check``."""
 
 import json
-from pathlib import Path
 
 from tools.asyncapi import document
-from tools.generated import write_or_check
+from tools.generate.pages import DOCS, write_or_check
 
-PAGE = Path(__file__).with_name("asyncapi.json")
+PAGE = DOCS / "asyncapi.json"
 
 
 def main() -> int:

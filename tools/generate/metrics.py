@@ -2,12 +2,11 @@
 A test runs it with ``--check``."""
 
 from collections.abc import Iterator
-from pathlib import Path
 
 from node.telemetry.metrics import GROUPS, Metric
-from tools.generated import filled, write_or_check
+from tools.generate.pages import DOCS, filled, write_or_check
 
-PAGE = Path(__file__).parent / "reference/metrics.md"
+PAGE = DOCS / "reference/metrics.md"
 
 
 def lines() -> Iterator[str]:

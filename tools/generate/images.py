@@ -4,7 +4,7 @@ made up.
 The times of pushes are real, so run it on a quiet machine.
 
 sudo apt-get install chromium-headless-shell fonts-inter fonts-dejavu-core pngquant
-.venv/bin/python docs/generate_images.py
+make generate-images
 """
 
 import os
@@ -15,15 +15,13 @@ import tempfile
 import time
 from pathlib import Path
 
-ROOT = Path(__file__).parents[1]
-sys.path.insert(0, str(ROOT))
+from playwright.sync_api import Page
 
-from playwright.sync_api import Page  # noqa: E402
-
-from tests.browser.chromium import CHROMIUM, chromium, tab  # noqa: E402
-from tests.support.cluster.lab import Lab, lab  # noqa: E402
-from tests.support.cluster.people import History, Person, edit  # noqa: E402
-from tests.support.waiting import wait  # noqa: E402
+from tests.browser.chromium import CHROMIUM, chromium, tab
+from tests.support.cluster.lab import Lab, lab
+from tests.support.cluster.people import History, Person, edit
+from tests.support.waiting import wait
+from tools.generate.pages import ROOT
 
 IMAGES = ROOT / "docs" / "images"
 BYTES_MAX = 100_000

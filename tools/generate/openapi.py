@@ -1,13 +1,11 @@
 """Writes ``openapi.json`` from the application, or compares it with ``--check``.
 Nothing in the document depends on a node."""
 
-from pathlib import Path
-
 from api.app import bare_app
 from api.rest.openapi import text
-from tools.generated import write_or_check
+from tools.generate.pages import DOCS, write_or_check
 
-PAGE = Path(__file__).with_name("openapi.json")
+PAGE = DOCS / "openapi.json"
 
 
 def main() -> int:

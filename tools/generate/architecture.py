@@ -11,9 +11,8 @@ import tomllib
 from collections.abc import Iterator
 from pathlib import Path
 
-from tools.generated import filled, write_or_check
+from tools.generate.pages import ROOT, filled, write_or_check
 
-ROOT = Path(__file__).parents[1]
 PAGE = ROOT / "docs/internals/architecture.md"
 
 
