@@ -24,7 +24,8 @@ from node.backup.restore.saved_rights import saved_records
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.client.wording import megabytes, some
+from node.common.text.sizes import megabytes
+from node.common.text.wording import some
 from node.protocol.model.ids import NodeId, RepoId
 
 

@@ -11,9 +11,9 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import get, linearizable_reads, request
 from node.client.restoration import awaits_takeover
-from node.client.wording import counted
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
+from node.common.text.wording import counted
 
 PRUNE_S = 600.0
 

@@ -59,9 +59,3 @@ def preview_in(
     if required or answer.ok or answer.status in (401, 403):
         return answer.require(failed, shape)
     return None
-
-
-def size_text(size_bytes: int) -> str:
-    if size_bytes >= 10**6:
-        return f"{size_bytes / 1e6:,.1f} MB"
-    return f"{size_bytes / 1e3:.0f} kB" if size_bytes >= 1000 else f"{size_bytes} B"

@@ -16,7 +16,7 @@ from node.client.progress import Reporter
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
 from node.client.sending.pieces import refs_of
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.importing.plan import plan
 from node.importing.selection import Selection
 

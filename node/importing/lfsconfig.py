@@ -6,8 +6,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from node.client.sending.local import LocalGitFailed, LocalRepository
-from node.client.wording import counted
 from node.common.text.shell import quoted
+from node.common.text.wording import counted
 from node.importing.source import shown
 
 KEYS = r"^(lfs\.(url|pushurl)|remote\..*\.lfs(push)?url)$"

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from node.client.progress import Reporter, announce
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.importing.pointers import some_of
 from node.protocol.model.names import STANDARD_NAMESPACES
 

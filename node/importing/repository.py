@@ -38,9 +38,9 @@ from node.client.rest import NodeSilent, authorization, get, linearizable_reads,
 from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.client.sending.pieces import Sender, refs_of
 from node.client.uploads import absent_from, upload_all
-from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.common.text.import_source import creation_key, source_digest
+from node.common.text.wording import counted
 from node.importing.events import expected_events, hooks_of, review_events
 from node.importing.large_files import collect
 from node.importing.lfsconfig import redirects_in, warnings_about

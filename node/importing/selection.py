@@ -4,7 +4,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 
 from node.client.errors import CommandError
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.protocol.model.names import (
     INCOMPLETE_PREFIXES,
     STANDARD_NAMESPACES,

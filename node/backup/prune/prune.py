@@ -29,7 +29,7 @@ from node.backup.folder.proof import outline_of
 from node.backup.prune.retention import Keep, Protected, protected
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError, Exit
-from node.client.wording import SHOWN_MAX, some
+from node.common.text.wording import SHOWN_MAX, some
 
 CONDEMNED_MAX = 5000
 """How many files a pruner announces at a time."""

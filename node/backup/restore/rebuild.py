@@ -45,8 +45,9 @@ from node.client.repositories import format_field
 from node.client.rest import NodeAnswer, NodeSilent, has_quorum
 from node.client.sending.pieces import Sender
 from node.client.uploads import absent_from, upload_all
-from node.client.wording import counted, megabytes
 from node.client.writes import settled, write
+from node.common.text.sizes import megabytes
+from node.common.text.wording import counted
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile

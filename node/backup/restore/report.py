@@ -10,8 +10,8 @@ from node.backup.restore.identity import Relation
 from node.backup.restore.owners import Owners
 from node.client.errors import CommandError, Exit
 from node.client.restoration import takeover_advice
-from node.client.wording import counted, listed, some
 from node.common.text.shell import command_line
+from node.common.text.wording import counted, left_out_lines, some
 
 
 @dataclass(frozen=True, slots=True)
@@ -132,7 +132,7 @@ class Report:
                 summary,
                 *compared,
                 self.rights,
-                *listed(list(dict.fromkeys(self.left_out))),
+                *left_out_lines(list(dict.fromkeys(self.left_out))),
                 *surplus,
                 *commands,
                 *filter(None, [takeover_advice(self.restoration)]),

@@ -15,7 +15,7 @@ from node.client import renames
 from node.client.patches import steps_of
 from node.client.records import records
 from node.client.rest import get
-from node.client.wording import some
+from node.common.text.wording import some
 
 
 def write_back(

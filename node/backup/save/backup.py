@@ -58,7 +58,7 @@ from node.catalog.repositories import Lists, key_of
 from node.client.disk_map import DiskMap, TemporaryFileFailed, disk_set
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.client.wording import megabytes
+from node.common.text.sizes import megabytes
 from node.crypto.invitations import Welcome
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import Digest, RefName, RepoId

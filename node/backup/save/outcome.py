@@ -9,7 +9,7 @@ from node.backup.prune.prune import Pruned
 from node.backup.prune.retention import Protected
 from node.backup.save.losses import LOST
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted, some
+from node.common.text.wording import counted, some
 from node.protocol.model.ids import Digest, RepoId
 
 WhyLacking = Literal["unavailable", "never uploaded"]

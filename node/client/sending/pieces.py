@@ -22,7 +22,7 @@ from node.client.sending.local import LocalRepository
 from node.client.sending.push import MEGABYTE
 from node.client.sending.ref_batches import may_be_split, portions, written
 from node.client.sending.splitter import Splitter
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.names import INCOMPLETE_PREFIXES, PIECES_PREFIXES, TEMPORARY_PREFIXES

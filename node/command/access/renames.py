@@ -7,9 +7,9 @@ import typer
 from node.client.errors import CommandError, Exit
 from node.client.records import check_kind, owner_name
 from node.client.renames import steps
-from node.client.wording import counted
 from node.command.options import NodeUrl
 from node.command.output import Output
+from node.common.text.wording import counted
 
 Old = Annotated[str, typer.Argument(help="The present name.", metavar="NAME")]
 New = Annotated[str, typer.Argument(help="The new name.", metavar="NEW_NAME")]

@@ -3,9 +3,9 @@
 import sys
 from dataclasses import dataclass, field
 
-from node.client.wording import counted
 from node.command.audit.proof import Checked
 from node.command.output import Output
+from node.common.text.wording import counted
 
 WARNINGS_MAX = 20
 

@@ -8,13 +8,14 @@ from typing import Annotated, Any
 import typer
 
 from node.backup import BackupOutcome, Destination, make_backup
-from node.client.wording import counted, megabytes
 from node.command.backup.destination import BackupFolder
 from node.command.backup.machine import as_backup_owner, keys_at, record_good_backup
 from node.command.backup.prune import NO_PERIODS, Periods
 from node.command.local.home import Home
 from node.command.options import From, NodeUrl
 from node.command.output import Output
+from node.common.text.sizes import megabytes
+from node.common.text.wording import counted
 from node.crypto.invitations import Welcome
 
 

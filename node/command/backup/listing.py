@@ -4,10 +4,10 @@ from dataclasses import asdict
 
 from node.backup import Damaged, reading
 from node.client.errors import CommandError
-from node.client.wording import counted
 from node.command.backup.destination import BackupFolder
 from node.command.backup.verify import backup_line
 from node.command.output import Output
+from node.common.text.wording import counted
 
 
 def list_backups(path: BackupFolder, output: Output) -> None:

@@ -8,11 +8,12 @@ import typer
 from node.access.removals import Removal
 from node.backup import Keep, prune_backups
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted, megabytes, some
 from node.command.backup.destination import BackupFolder
 from node.command.options import Confirm, From, never_ask
 from node.command.output import Output
 from node.command.previews import review
+from node.common.text.sizes import megabytes
+from node.common.text.wording import counted, some
 
 
 @dataclass(frozen=True, slots=True)

@@ -4,9 +4,10 @@ from dataclasses import asdict
 
 from node.backup import DamagedFile, ListedBackup, Summary, gaps_of, verify_backups
 from node.client.errors import CommandError
-from node.client.wording import megabytes, some
 from node.command.backup.destination import BackupFolder
 from node.command.output import Output
+from node.common.text.sizes import megabytes
+from node.common.text.wording import some
 
 
 def verify(path: BackupFolder, output: Output) -> None:

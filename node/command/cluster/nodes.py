@@ -16,12 +16,12 @@ from node.answers.members import ListedNode, ListedNodes, NodeInvitation
 from node.client.errors import CommandError, Exit
 from node.client.rest import PROBE_S, Body, NodeSilent, first_alive, request
 from node.client.urls import node_url
-from node.client.wording import counted
 from node.command.cluster.stored import HEALTHY_PAGES_MAX, in_order, stranded_pages
 from node.command.options import At, Confirm, From, NodeName, NodeUrl, home_of, url_of
 from node.command.output import Output, table
 from node.command.previews import DryRun, review, show_dry_run
 from node.common.platform.installation import helm_release
+from node.common.text.wording import counted
 from node.protocol.model.reasons import Reason, received
 
 PATH = "/-/nodes"

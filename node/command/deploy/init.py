@@ -9,7 +9,6 @@ from typing import Annotated, Any
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted
 from node.command.deploy.compose import ComposeOptions, init_compose
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines
@@ -21,6 +20,7 @@ from node.command.observability.programs import init_observability
 from node.command.observability.receiver import Receiver, receiver_of
 from node.command.options import Access, Confirm, From
 from node.command.output import Output
+from node.common.text.wording import counted
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,11 +9,11 @@ from datetime import datetime
 from node.answers.nodes import Health
 from node.checks.check import Check
 from node.checks.nodes import RESCUE, rescued_repositories
-from node.client.wording import counted
 from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, ClusterNode
 from node.command.local.reset import data_dir_of
 from node.common.platform.operator_files import unsaved
+from node.common.text.wording import counted
 from node.protocol.model.reasons import Reason, received
 from node.storage.reset import former_data
 

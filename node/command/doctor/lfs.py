@@ -9,12 +9,12 @@ from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.repositories import path_of, repository_name
 from node.client.rest import Connection, NodeSilent, at_once, get
-from node.client.wording import counted
 from node.command.doctor.statuses import Statuses
 from node.command.local.home import Cluster, Home
 from node.command.public_url import public_url_of
 from node.command.remote.cluster import RemoteHome
 from node.command.repo.repositories import LIST_MAX, UPLOAD_ADVICE, list_repos
+from node.common.text.wording import counted
 
 SEARCH_S = 3.0
 """The time limit for the whole search for missing files. Nodes cache results for the next run."""

@@ -10,10 +10,10 @@ from node.answers.links import SURVEY_S_MAX, Link, Links, ProbeResult
 from node.checks.check import Check, listed
 from node.checks.nodes import if_moved
 from node.client.rest import NodeSilent, at_once, get
-from node.client.wording import counted
 from node.command.doctor import dns
 from node.command.doctor.statuses import NODES_AT_ONCE, Statuses
 from node.command.local.home import ClusterNode
+from node.common.text.wording import counted
 
 TIMEOUT_S = SURVEY_S_MAX + 1.5
 CONGESTED_S = 0.7

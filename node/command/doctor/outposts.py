@@ -12,10 +12,10 @@ from node.checks.check import Check
 from node.checks.outposts import of_outpost
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, at_once
-from node.client.wording import counted
 from node.command.doctor.statuses import Statuses
 from node.command.local.home import ClusterNode
 from node.command.repo.outposts import listed
+from node.common.text.wording import counted
 
 _STATES = ("starting", "active", "removing")
 

@@ -12,9 +12,9 @@ from functools import partial
 from node.answers.links import Rates
 from node.checks.check import Check
 from node.client.rest import NodeSilent, at_once, get
-from node.client.wording import counted
 from node.command.doctor.links import MANUAL, TIMEOUT_S, Pair, by_common_node
 from node.command.doctor.statuses import NODES_AT_ONCE, Statuses
+from node.common.text.wording import counted
 
 NEEDED_MBIT_PER_S = 2
 TOO_THIN_MBIT_PER_S = 1.5

@@ -25,10 +25,10 @@ from node.client.errors import CommandError
 from node.client.records import record
 from node.client.repositories import each_listed
 from node.client.rest import NodeSilent
-from node.client.wording import counted
 from node.command.cluster.availability import Availability, some
 from node.command.local.folders import is_lost
 from node.command.local.home import ClusterNode
+from node.common.text.wording import counted
 from node.protocol.model.quorum import blocking
 from node.protocol.model.released_text import Symptom
 from node.quorum_loss.reports import Stored

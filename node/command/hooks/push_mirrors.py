@@ -25,14 +25,13 @@ from node.checks.webhooks import covered
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import NodeSilent, get
-from node.client.wording import counted, some
 from node.client.writes import settled, write
 from node.command.hooks.patterns import warn_of_unmatched
 from node.command.hooks.webhooks import checked_name
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.files import read_first_line
-from node.common.text.wording import duration
+from node.common.text.wording import counted, duration, some
 
 PATH = "/-/push-mirrors"
 WRITE_S = 60.0

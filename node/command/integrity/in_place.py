@@ -7,8 +7,8 @@ from node.answers.recovery import Recovered
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import request
-from node.client.wording import counted
 from node.command.output import Output
+from node.common.text.wording import counted
 
 POLL_S = 1.0
 REQUEST_S = 300.0

@@ -14,7 +14,6 @@ import typer
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted
 from node.command.local import brokers, link, processes
 from node.command.local.home import Cluster, Home
 from node.command.machine_node import BesideService
@@ -23,6 +22,7 @@ from node.command.options import Confirm
 from node.command.output import Output
 from node.command.previews import DryRun, show_dry_run
 from node.command.setup import service
+from node.common.text.wording import counted
 from node.storage.reset import former_data
 from node.storage.volumes import remove_node_folder
 

@@ -24,7 +24,6 @@ from broker.topology import OPERATOR
 from node.answers.members import ListedNodes
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
-from node.client.wording import counted
 from node.command.cluster.selfcheck import selfcheck as run_selfcheck
 from node.command.cluster.waiting import WRITE_PROBE, why_not_ready
 from node.command.local import (
@@ -46,6 +45,7 @@ from node.command.options import Access, From
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.common.text.shell import quoted
+from node.common.text.wording import counted
 from node.ports.errors import UnsupportedEnvironment
 from node.storage.environment import check_environment
 

@@ -14,13 +14,14 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import announce
 from node.client.repositories import path_of, repository_name, trashed
 from node.client.rest import NodeSilent, get
-from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import Output
-from node.command.previews import DryRun, preview_in, show_dry_run, size_text
+from node.command.previews import DryRun, preview_in, show_dry_run
 from node.command.repo.names import ALSO_DELETED, KINDS_OF_FILES
 from node.command.repo.repositories import stored_on
+from node.common.text.sizes import decimal_size
+from node.common.text.wording import counted
 
 
 def delete(
@@ -94,7 +95,7 @@ def _statement(
         yield "  all refs and commits"
     if count := found.get("large_files"):
         yield (
-            f"  {counted(count, 'large file')} ({size_text(found['large_files_size'])}), "
+            f"  {counted(count, 'large file')} ({decimal_size(found['large_files_size'])}), "
             f"{KINDS_OF_FILES}"
         )
     yield from ALSO_DELETED

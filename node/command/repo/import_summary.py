@@ -6,9 +6,9 @@ from typing import Any
 
 from rich.console import Group
 
-from node.client.wording import counted
 from node.command.output import Output, table
 from node.command.previews import show_dry_run
+from node.common.text.wording import counted
 from node.importing import Move, OwnerOutcome
 
 _COMPARED = {

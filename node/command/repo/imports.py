@@ -9,11 +9,11 @@ import typer
 from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.client.repositories import clone_url
-from node.client.wording import listed
 from node.command.options import ClientUrl, Confirm, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
 from node.command.repo.import_summary import as_json, as_text, show_losses
+from node.common.text.wording import left_out_lines
 from node.importing import Job, import_all, import_repository, preview_all, pruned_refs
 
 JOBS = 4
@@ -172,7 +172,7 @@ def import_(
             "topics and wikis",
         )
     result = report.as_json() | {"not_copied": NOT_COPIED}
-    output.result(result, "\n".join([report.summary(), *listed(report.left_out), *advice]))
+    output.result(result, "\n".join([report.summary(), *left_out_lines(report.left_out), *advice]))
     for warning in report.warnings:
         output.warning(warning)
     if report.problem:

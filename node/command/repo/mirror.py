@@ -9,9 +9,9 @@ import typer
 
 from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
-from node.client.wording import counted
 from node.command.options import ById, NodeUrl
 from node.command.output import Output
+from node.common.text.wording import counted
 from node.exporting.large_files import Lack
 from node.exporting.pulls import PULLS
 from node.exporting.releases import RELEASES

@@ -5,9 +5,9 @@ from pathlib import Path
 from typing import Any
 
 from node.client.errors import CommandError
-from node.client.wording import counted
 from node.command.output import Output
 from node.common.text.printable import printable
+from node.common.text.wording import counted
 from node.exporting.all_repositories import Outcome, Saved, export_all
 
 

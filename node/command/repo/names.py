@@ -19,7 +19,6 @@ from node.client.repositories import (
     trashed,
 )
 from node.client.rest import get_pages
-from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import (
     ById,
@@ -34,6 +33,7 @@ from node.command.options import (
 from node.command.output import Output, table
 from node.command.previews import DryRun, review, show_dry_run
 from node.common.text.printable import printable
+from node.common.text.wording import counted
 
 LIST_COMMAND = "gitquorum repo trash"
 PAGE = 1000

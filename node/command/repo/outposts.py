@@ -14,11 +14,11 @@ from node.answers.outposts import Conflict, ConflictPage, OutpostInfo, OutpostPa
 from node.client.errors import CommandError, Exit
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, get_pages
-from node.client.wording import counted
 from node.client.writes import settled, write
 from node.command.options import Confirm, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
 from node.command.previews import review
+from node.common.text.wording import counted
 
 WAIT_S = 30.0
 """How long the command waits for the outpost. A timeout does not cancel the operation."""

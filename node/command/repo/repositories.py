@@ -21,12 +21,12 @@ from node.client.repositories import (
     repository_name,
 )
 from node.client.rest import get
-from node.client.wording import counted
 from node.client.writes import settled, show_notes, write
 from node.command.options import ClientUrl, NodeUrl, RepoName
 from node.command.output import Output, facts, table
-from node.command.previews import size_text
 from node.common.text.printable import printable
+from node.common.text.sizes import decimal_size
+from node.common.text.wording import counted
 from node.protocol.model.names import check_owner
 from node.protocol.model.object_format import ObjectFormat
 
@@ -204,8 +204,8 @@ def _summary(url: str, client_url: str, found: Repository) -> dict[str, object]:
         "incomplete": unfinished and f"'{unfinished}' has not finished writing it",
         "visibility": visibility,
         "default branch": found["head"].removeprefix("refs/heads/"),
-        "size": size_text(found["size"]),
-        "large files": files and f"{files:,} ({size_text(found.get('large_files_size', 0))})",
+        "size": decimal_size(found["size"]),
+        "large files": files and f"{files:,} ({decimal_size(found.get('large_files_size', 0))})",
         "object format": found.get("object_format_fixed") and found.get("object_format"),
         "clone URL": clone_url(client_url, name),
         "path": found.get("path"),

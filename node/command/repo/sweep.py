@@ -16,13 +16,14 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import announce
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, linearizable_reads, refuse
-from node.client.wording import counted
 from node.client.writes import settled, write
 from node.command.options import NodeUrl, Question, RepoName, always_ask
 from node.command.output import Output
-from node.command.previews import DryRun, preview_in, show_dry_run, size_text
+from node.command.previews import DryRun, preview_in, show_dry_run
 from node.command.repo.remaining_copies import RemainingCopy, remaining_copies
 from node.common.text.printable import printable
+from node.common.text.sizes import decimal_size
+from node.common.text.wording import counted
 
 POLL_S = 0.5
 POLL_S_MAX = 15.0
@@ -126,12 +127,12 @@ def sweep(
     lately = f"everything that was reachable within {_kept_for(before)} ({since})"
     kept = "only what branches and tags reach now" if now else lately
     if size >= LARGE_BYTES:
-        slow = f"; nodes pack and check all of its {size_text(size)}, which takes minutes"
+        slow = f"; nodes pack and check all of its {decimal_size(size)}, which takes minutes"
     else:
         slow = ""
 
     def progress(done_bytes: int) -> None:
-        output.progress(f"{name}: {size_text(done_bytes)} of {size_text(size)} swept")
+        output.progress(f"{name}: {decimal_size(done_bytes)} of {decimal_size(size)} swept")
 
     with output.waiting(f"sweeping {name}; it keeps {kept}{slow} …"):
         after = _ended(url, path, name, wait_s, progress)
@@ -150,7 +151,7 @@ def sweep(
                 f"the sweep has not finished within {wait_s:g} s; {advice}", Exit.UNKNOWN
             )
         return
-    said = f"swept {name}: {size_text(size)} before, {size_text(after['size'])} now"
+    said = f"swept {name}: {decimal_size(size)} before, {decimal_size(after['size'])} now"
     deleted = after.get("large_files_deleted")
     if deleted:
         said += f"; deleted {counted(deleted, 'large file')}"
@@ -175,7 +176,11 @@ def _statement(
         objects = "the Git objects that are unreachable now"
     else:
         objects = f"the Git objects that have been unreachable for {_kept_for(state)}"
-    yield f"  {objects} (about {size_text(preview['objects_size'])})" if preview else f"  {objects}"
+    yield (
+        f"  {objects} (about {decimal_size(preview['objects_size'])})"
+        if preview
+        else f"  {objects}"
+    )
     if preview:
         yield from _files(preview["large_files"], _UNREACHABLE)
         if orphans:
@@ -207,7 +212,7 @@ def _kept_files(
     found = preview["orphans"]
     if not found["count"]:
         return
-    files = f"{counted(found['count'], 'large file')} ({size_text(found['size'])}) {_ORPHANED}"
+    files = f"{counted(found['count'], 'large file')} ({decimal_size(found['size'])}) {_ORPHANED}"
     if orphans:
         yield "To keep the orphans, add --keep-orphans."
     elif state.get("can_keep_orphans"):
@@ -218,7 +223,7 @@ def _kept_files(
 
 def _files(files: LargeFileSet, which: str) -> Iterator[str]:
     if files["count"]:
-        yield f"  {counted(files['count'], 'large file')} ({size_text(files['size'])}) {which}:"
+        yield f"  {counted(files['count'], 'large file')} ({decimal_size(files['size'])}) {which}:"
     yield from (f"    {sha256}" for sha256 in files["files"][:SHOWN_MAX])
     if files["count"] > SHOWN_MAX:
         yield f"    and {files['count'] - SHOWN_MAX:,} more; see --dry-run --json"

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from node.backup import OWN_NAMES, Destination, writing
 from node.client.errors import CommandError, Exit
-from node.client.wording import some
 from node.command.machine_node import MachineNode, as_owner_of
 from node.command.output import Output
 from node.command.setup import service
 from node.command.setup.machine import check_others_ready, restart
+from node.common.text.wording import some
 
 SANDBOX = """\
 # Made by gitquorum schedule-backup, which replaces this file when it is run again.

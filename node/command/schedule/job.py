@@ -16,10 +16,10 @@ from node.client import trust
 from node.client.errors import CommandError, Exit
 from node.client.progress import Silent
 from node.client.rest import NodeSilent, acting_with
-from node.client.wording import counted
 from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
+from node.common.text.wording import counted
 from node.ports.backups import BackupJob, BackupResult
 from node.ports.errors import BucketFailed, BucketUnavailable, NodeError
 

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 
 from node.catalog.backup_schedules import Hours, Plan, offset_minutes
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted
 from node.command.schedule.reach import with_same_reach
+from node.common.text.wording import counted
 
 NIGHTLY_FOLDER = {"last": 30}
 USUAL = {"hourly": 24, "daily": 30, "monthly": 12}

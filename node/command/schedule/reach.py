@@ -8,7 +8,7 @@ from collections.abc import Container, Mapping
 from math import ceil
 
 from node.catalog.backup_schedules import Plan
-from node.client.wording import counted
+from node.common.text.wording import counted
 
 DAY_H = 24
 MONTH_H = 30 * DAY_H

@@ -7,9 +7,9 @@ from node.answers.backups import ScheduledBackup
 from node.backup import Damaged, Destination, Keep, reading
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted, some
 from node.command.schedule.options import what_is_kept, when
 from node.command.schedule.reach import reach, reach_h
+from node.common.text.wording import counted, some
 
 
 def dropped_settings(old: ScheduledBackup, new: Plan, new_at: str) -> Iterator[str]:

@@ -19,7 +19,6 @@ import msgspec
 from broker.connection import split
 from node.client.errors import CommandError, Exit
 from node.client.urls import node_url
-from node.client.wording import some
 from node.command.deploy import join, machines, other_ca
 from node.command.local import authority, shared_keys
 from node.command.local.home import ClusterNode
@@ -28,6 +27,7 @@ from node.command.setup.former import repositories_in
 from node.command.setup.plan import USAGE, Founding, Joining, Plan, checked_url
 from node.command.setup.saved_settings import own_prefix
 from node.common.text.files import read_text, read_toml
+from node.common.text.wording import some
 from node.config import Member
 from node.crypto.broker_tls import BROKER_CA
 from node.crypto.certificates import OTHER_CA

@@ -7,3 +7,14 @@ def size_text(size_bytes: int) -> str:
         if size_bytes >= 1024**power:
             return f"{round(size_bytes / 1024**power, 2):g} {unit}"
     return "1 byte" if size_bytes == 1 else f"{size_bytes} bytes"
+
+
+def decimal_size(size_bytes: int) -> str:
+    """Formats a size, for example as ``512 B`` or ``1.5 MB``."""
+    if size_bytes >= 10**6:
+        return f"{size_bytes / 1e6:,.1f} MB"
+    return f"{size_bytes / 1e3:.0f} kB" if size_bytes >= 1000 else f"{size_bytes} B"
+
+
+def megabytes(size_bytes: int) -> str:
+    return f"{size_bytes / 1e6:.1f} MB"

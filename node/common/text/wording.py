@@ -1,4 +1,4 @@
-"""Formats counts and lists for messages."""
+"""Formats counts, lists and durations for messages."""
 
 from collections.abc import Sequence
 
@@ -15,6 +15,11 @@ def some(items: Sequence[object]) -> str:
 
 def counted(count: int, one: str, many: str = "") -> str:
     return f"{count:,} {one if count == 1 else many or f'{one}s'}"
+
+
+def left_out_lines(left_out: Sequence[str]) -> list[str]:
+    """Returns the part of a report that lists what a copy lacks, or nothing."""
+    return ["left out or changed:", *(f"  {line}" for line in left_out)] if left_out else []
 
 
 def duration(seconds: float) -> str:

@@ -17,7 +17,7 @@ from node.client.progress import Reporter
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get, refuse
 from node.client.sending.pieces import refs_of
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.importing.events import Events, expected_events, hooks_of
 from node.importing.hosts import states, topics
 from node.importing.hosts.api import AFTER_ERROR, SourceApi

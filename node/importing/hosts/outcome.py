@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 from node.client.errors import CommandError, Exit
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.importing.hosts.listing import GITEA, GITHUB, GITLAB, Host
 from node.importing.hosts.plan import Move
 from node.importing.pointers import some_of

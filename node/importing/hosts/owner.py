@@ -26,7 +26,7 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Reporter
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.store import clean_token
-from node.client.wording import counted
+from node.common.text.wording import counted
 from node.importing.events import Events, review_events
 from node.importing.hosts import left_behind, states, unlisted
 from node.importing.hosts.api import TOKEN_VARIABLE, SourceApi

@@ -9,6 +9,7 @@ import structlog
 
 from node.common.counts import Histogram
 from node.common.logs import Throttle
+from node.common.text.wording import counted
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.messages import Prepare, Refused, Vote, VoteKind
 from node.protocol.model.change import Change, ChangeKind
@@ -95,9 +96,9 @@ class Report:
         """A one-line summary of maintenance for /health, or "" if there was none."""
         parts = list(dict.fromkeys(self._packing))
         counts = (self.repacks, "repack"), (self.collections, "sweep")
-        done = " and ".join(_counted(count, what) for count, what in counts if count)
+        done = " and ".join(counted(count, what) for count, what in counts if count)
         if done:
-            packs = _counted(self.packs_replaced, "pack")
+            packs = counted(self.packs_replaced, "pack")
             parts.append(f"{done} replaced {packs} and saved {self.bytes_saved // 1000:,} kB")
             parts.append(
                 "old packs are deleted after replaced_packs_keep_s (10 minutes): "
@@ -127,7 +128,3 @@ class Report:
                     log.debug("voted", vote=word, **about)
                 elif self._throttle.admits():
                     log.info("voted", vote=word, **about)
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}s" if count > 1 else f"{count:,} {noun}"

@@ -9,6 +9,7 @@ from typing import Literal
 from node.answers.backups import BackupTask, ScheduledBackup
 from node.catalog.backup_schedules import Schedule, ScheduledRun, Task, age_ms, is_overdue
 from node.catalog.restoration import held_back
+from node.common.text.wording import duration
 
 State = Literal["ok", "warning", "pending", "failed", "overdue", "held", "off"]
 
@@ -99,10 +100,7 @@ def _completion(run: ScheduledRun, age: float) -> str:
 
 
 def _ago(seconds: float) -> str:
-    for unit, unit_s in (("days", 86_400), ("hours", 3600), ("minutes", 60)):
-        if seconds >= 2 * unit_s:
-            return f"{int(seconds // unit_s):,} {unit} ago"
-    return "just now"
+    return f"{duration(seconds)} ago" if seconds >= 120 else "just now"
 
 
 def _time(ms: int) -> str:

@@ -8,6 +8,7 @@ from pathlib import PurePosixPath
 from markupsafe import Markup
 from msgspec.structs import replace
 
+from node.common.text.wording import counted
 from node.workers.charsets import (
     SNIFF_BYTES,
     UTF_8,
@@ -19,7 +20,7 @@ from node.workers.charsets import (
 )
 from node.workers.git import LINK, Entry, Git
 from node.workers.html import submodules
-from node.workers.html.formatting import counted, render, size
+from node.workers.html.formatting import render, size
 from node.workers.html.highlighting import file_lines
 from node.workers.html.job import PageJob, PageResult
 from node.workers.html.last_commits import last_commits

@@ -17,7 +17,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from node.common.manual import REFERENCE
-from node.common.text.wording import duration
+from node.common.text.wording import counted, duration
 from node.workers.charsets import INVISIBLE, visible
 from node.workers.html.job import PageJob
 from node.workers.html.line_breaks import LineBreaks
@@ -155,10 +155,6 @@ def size(count: float) -> str:
 
 def number(count: float) -> str:
     return f"{count:,.0f}"
-
-
-def counted(count: int, one: str, many: str = "") -> str:
-    return f"1 {one}" if count == 1 else f"{count:,} {many or one + 's'}"
 
 
 templates = cache(environment)

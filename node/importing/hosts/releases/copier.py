@@ -20,7 +20,7 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
 from node.client.sending.pieces import refs_of
 from node.client.uploads import PROGRESS_S
-from node.client.wording import counted, some
+from node.common.text.wording import counted, some
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import Host
 from node.importing.hosts.plan import Move

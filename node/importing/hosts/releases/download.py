@@ -13,7 +13,7 @@ from urllib.parse import urljoin, urlsplit
 
 from node.client.errors import CommandError
 from node.client.progress import Progress
-from node.client.wording import megabytes
+from node.common.text.sizes import megabytes
 from node.importing.hosts.api import (
     REDIRECTS,
     Interrupted,

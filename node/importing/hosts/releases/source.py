@@ -12,8 +12,8 @@ from urllib.parse import quote
 
 from msgspec import Struct
 
-from node.client.wording import counted
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
+from node.common.text.wording import counted
 from node.importing.hosts.api import ListTooLong, Response, SourceApi
 from node.importing.hosts.hosted import HostedRepository
 from node.importing.hosts.listing import GITEA, GITLAB, Host
