@@ -20,7 +20,7 @@ from node.access import links, parts, visibility
 from node.access.entries import Entries, Field
 from node.access.former_names import in_present_names
 from node.access.hook_rights import of_pattern
-from node.access.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName
+from node.access.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName, short_name
 from node.access.records import (
     RECORD_BYTES_MAX,
     RESERVED,
@@ -184,13 +184,11 @@ def new_hook(
     is_taken = (old and not old.ended) or tag_of(name) in access.unreadable
     if is_taken and (hook.is_mirror or (old and old.is_mirror)):
         raise HookExists(
-            f"a push mirror or a webhook is already called {name.removeprefix(PREFIX)}: "
-            "choose another name"
+            f"a push mirror or a webhook is already called {short_name(name)}: choose another name"
         )
     if is_taken:
         raise HookExists(
-            f"a hook {name.removeprefix(PREFIX)} exists already: choose another name, "
-            "or remove the old hook"
+            f"a hook {short_name(name)} exists already: choose another name, or remove the old hook"
         )
     return hook
 

@@ -206,6 +206,11 @@ def hook_name(text: str) -> HookName:
     return HookName(PREFIX + check_owner(text))
 
 
+def short_name(name: str) -> str:
+    """Returns the name that users see: ``ci`` for ``hook:ci``."""
+    return name.removeprefix(PREFIX)
+
+
 def split_url(url: str) -> tuple[str, str]:
     """Returns the normalized target, and the path with its query. Raises ``ValueError``."""
     found = _URL.fullmatch(url) if len(url) <= URL_LENGTH_MAX else None

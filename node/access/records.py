@@ -14,7 +14,7 @@ import msgspec
 
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
-from node.access.hooks import PREFIX, Hook, HookName, hook_name
+from node.access.hooks import PREFIX, Hook, HookName, hook_name, short_name
 from node.access.links import in_force, is_further, issuer_of
 from node.access.ref_patterns import check_pattern, is_plain
 from node.access.ssh_keys import Key
@@ -331,7 +331,7 @@ def tag_of(name: str) -> RefName:
     """Returns a record's tag.
     A ref component may not begin with a dot, so ``acme/.github`` becomes ``acme/%2Egithub``."""
     if name.startswith(PREFIX):
-        return RefName(f"refs/tags/hook/{name.removeprefix(PREFIX)}")
+        return RefName(f"refs/tags/hook/{short_name(name)}")
     prefix = REPOSITORY_PREFIX if "/" in name else OWNER_PREFIX
     return RefName(prefix + name.replace("/.", "/%2E"))
 
@@ -352,7 +352,7 @@ def name_of(tag: str) -> Name:
 def check_name(text: str) -> Name:
     """Raises ``NameRefused`` unless a record can have this name."""
     if text.startswith(PREFIX):
-        return hook_name(text.removeprefix(PREFIX))
+        return hook_name(short_name(text))
     return check_repo_id(text) if "/" in text else check_owner(text)
 
 

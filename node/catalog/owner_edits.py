@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.edit import CHANGED_BYTES_MAX, CHANGED_MAX
 from node.access.former_names import ROLE_FIELDS, with_names
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import Hook, short_name
 from node.access.records import (
     RESERVED,
     Group,
@@ -61,8 +61,7 @@ def renamed(access: AccessState, old: str, new: str) -> Tags:
     hook = "" if is_own_name else next(access.names(Term.HOOK_OWNER, new), "")
     if hook:
         raise RecordRefused(
-            f"the webhook {hook.removeprefix(PREFIX)} covers {new}: remove it first, "
-            "or choose another name"
+            f"the webhook {short_name(hook)} covers {new}: remove it first, or choose another name"
         )
     if len(former) > FORMER_NAMES_MAX:
         raise RecordRefused(

@@ -17,7 +17,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from node.access import hook_rights, rules
-from node.access.hooks import PREFIX, Hook, patterns_of, split_url
+from node.access.hooks import Hook, patterns_of, short_name, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
 from node.common.tasks import offloaded
@@ -237,12 +237,10 @@ class Delivery:
             case "github":
                 body = msgspec.json.encode(github.ping(self._config, id_of(name, hook), hook))
             case "slack":
-                body = slack.message(
-                    f"This is a test of the gitquorum webhook {name.removeprefix(PREFIX)}."
-                )
+                body = slack.message(f"This is a test of the gitquorum webhook {short_name(name)}.")
             case _:
                 body = msgspec.json.encode(
-                    {"type": "hook.test", "data": {"hook": name.removeprefix(PREFIX)}}
+                    {"type": "hook.test", "data": {"hook": short_name(name)}}
                 )
         return await self._post(name, hook, "ping", secrets.token_hex(16), body)
 

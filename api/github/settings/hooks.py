@@ -12,7 +12,7 @@ from msgspec import Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, hook_events, records
 from node.access.hook_rights import of_pattern
-from node.access.hooks import PREFIX, Hook, HookName
+from node.access.hooks import PREFIX, Hook, HookName, short_name
 from node.access.rules import Right
 from node.hooks.backlog import id_of
 from node.hooks.github import described, events_of
@@ -115,7 +115,7 @@ def _fields(req: ApiRequest, present_events: list[str]) -> Json:
 def _visible(req: ApiRequest) -> list[tuple[str, Hook]]:
     """Returns the hooks with their names, oldest first."""
     return [
-        (name.removeprefix(PREFIX), hook)
+        (short_name(name), hook)
         for name, hook in sorted(
             of_pattern(req.access_state, records.record_name(req)), key=lambda each: each[1].since
         )

@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import Hook, short_name
 from node.access.log import RecordChange, Selection, concerns, hooked_by
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.period import Period
@@ -41,7 +41,7 @@ class Entry(NamedTuple):
         """The record's name. That of a push mirror begins like a webhook's, so it is replaced."""
         record = self.change.after or self.change.before
         if isinstance(record, Hook) and record.is_mirror:
-            return f"{record.noun} {self.change.name.removeprefix(PREFIX)}"
+            return f"{record.noun} {short_name(self.change.name)}"
         return self.change.name
 
 

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from node.access import hook_rights, parts
 from node.access.entries import inline
-from node.access.hooks import OPERATOR, PREFIX, Hook
+from node.access.hooks import OPERATOR, Hook, short_name
 from node.access.offboarding.effects import Effect, Fate, Kind, Patch
 from node.access.offboarding.remaining import Remaining
 from node.access.protect import ALWAYS
@@ -231,7 +231,7 @@ class Survey:
             yield name, [self._hook(name, hook)] if hook and not hook.ended else []
 
     def _hook(self, name: str, hook: Hook) -> Effect:
-        short = name.removeprefix(PREFIX)
+        short = short_name(name)
         own = {f"{each}/*" for each in self.names}
         stopped = own.intersection(hook.repos).union(
             hook_rights.stopped(self._after, hook, self._now)

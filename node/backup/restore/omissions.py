@@ -4,7 +4,7 @@ records afterwards, and names the relations between repositories, which are neve
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, cast
 
-from node.access.hooks import PREFIX, patterns_of
+from node.access.hooks import PREFIX, patterns_of, short_name
 from node.answers.records import ShownRecord, ShownRule
 from node.backup.folder.backup_set import Backup
 from node.backup.restore.hooks import has_ended
@@ -58,7 +58,7 @@ def omissions(
             differs = record != present.get(name) and not has_ended(record)
             if differs and (accounts or not patterns.isdisjoint(record["repos"])):
                 noun = "push mirror" if record.get("format") == "mirror" else "webhook"
-                hook = f"{noun} {name.removeprefix(PREFIX)}"
+                hook = f"{noun} {short_name(name)}"
                 yield f"{hook}: its saved settings" if name in present else hook
         elif name in repositories:
             yield from _differences(name, record, present.get(name, {}))

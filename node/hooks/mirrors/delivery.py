@@ -18,7 +18,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from node.access import hook_rights
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import Hook, short_name
 from node.access.mirrors import arming, url_for
 from node.access.rules import Ruling
 from node.catalog.restoration import awaits_takeover, held_back
@@ -141,7 +141,7 @@ class MirrorDelivery:
 
     def hold(self, name: str, mirror: Hook) -> MirrorFailed | None:
         """Returns why this node sends nothing to the mirror, or ``None``."""
-        short = name.removeprefix(PREFIX)
+        short = short_name(name)
         if awaits_takeover(self._access.state.lists):
             return MirrorFailed(Cause.HELD, held_back("mirrors send nothing"))
         if mirror.armed != self.arming(mirror.since):
@@ -429,13 +429,13 @@ class MirrorDelivery:
             raise MirrorFailed(
                 Cause.OWNER_DISABLED,
                 "the repository's owner is disabled or removed: enable the account, or run: "
-                f"gitquorum push-mirror remove {job.name.removeprefix(PREFIX)}",
+                f"gitquorum push-mirror remove {short_name(job.name)}",
             )
 
     def _remote(self, job: Job, register: Register) -> Remote:
         mirror = job.mirror
         url = url_for(mirror, self._access.state.lists.shown(register))
-        return Remote(job.name.removeprefix(PREFIX), url, self._token(mirror) or "", mirror.user)
+        return Remote(short_name(job.name), url, self._token(mirror) or "", mirror.user)
 
     def _token(self, mirror: Hook) -> str | None:
         url, _, token = (decrypt_secret(mirror.secret, self._edges.keys()) or "").partition(" ")

@@ -7,7 +7,7 @@ from datetime import datetime
 from itertools import islice
 
 from node.access import hook_rights
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import Hook, short_name
 from node.access.rules import Ruling
 from node.access.state import AccessState
 from node.hooks.backlog import id_of
@@ -58,7 +58,7 @@ class HookReports:
         read."""
         sender = self._sender
         hook_id = id_of(name, hook)
-        short = name.removeprefix(PREFIX)
+        short = short_name(name)
         counted = islice(self._waiting[hook_id].items(), COUNTED_MAX)
         backlog = sender.backlogs.get(hook_id)
         waited = [

@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from node.access import hook_rights
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks import Hook, short_name
 from node.access.rules import Ruling
 from node.access.state import AccessState
 from node.hooks.backlog import id_of
@@ -93,7 +93,7 @@ class MirrorReports:
             for key, each in sorted(failures.items())
         ]
         return MirrorState(
-            name.removeprefix(PREFIX),
+            short_name(name),
             shown,
             len(waited_s),
             max(waited_s.values(), default=0.0),
