@@ -8,6 +8,23 @@ from node.answers.common import example
 LEFTOVERS_SHOWN = 10
 
 
+Fate = Literal["unusable", "survives", "stops", "unknown"]
+Kind = Literal[
+    "token",
+    "key",
+    "login",
+    "job",
+    "hook",
+    "membership",
+    "grant",
+    "rule",
+    "group",
+    "repository",
+    "lock",
+    "cluster",
+    "setting",
+]
+
 _EFFECT = {
     "fate": "survives",
     "kind": "token",
@@ -25,25 +42,8 @@ _EFFECT = {
 class Effect(TypedDict):
     """Something that stops, survives or becomes unusable."""
 
-    fate: Annotated[
-        Literal["unusable", "survives", "stops", "unknown"],
-        "unknown marks something that could not be checked.",
-    ]
-    kind: Literal[
-        "token",
-        "key",
-        "login",
-        "job",
-        "hook",
-        "membership",
-        "grant",
-        "rule",
-        "group",
-        "repository",
-        "lock",
-        "cluster",
-        "setting",
-    ]
+    fate: Annotated[Fate, "unknown marks something that could not be checked."]
+    kind: Kind
     record: Annotated[str, "The account, group, repository or hook. Empty for the whole cluster."]
     name: Annotated[
         str, "The credential, the rule's pattern or the locked path. Empty for the record itself."

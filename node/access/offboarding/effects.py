@@ -6,25 +6,10 @@ from dataclasses import dataclass
 from typing import Any, Literal
 
 from node.access.state import AccessState
+from node.answers.offboarding import Fate, Kind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
-Fate = Literal["unusable", "survives", "stops", "unknown"]
-Kind = Literal[
-    "token",
-    "key",
-    "login",
-    "job",
-    "hook",
-    "membership",
-    "grant",
-    "rule",
-    "group",
-    "repository",
-    "lock",
-    "cluster",
-    "setting",
-]
 Patch = Mapping[str, Any]
 
 HEADINGS: Mapping[Fate, str] = {

@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from node.access import hook_rights, parts
 from node.access.entries import inline
 from node.access.hooks import OPERATOR, Hook, short_name
-from node.access.offboarding.effects import Effect, Fate, Kind, Patch
+from node.access.offboarding.effects import Effect, Patch
 from node.access.offboarding.remaining import Remaining
 from node.access.protect import ALWAYS
 from node.access.records import (
@@ -43,6 +43,7 @@ from node.access.ssh_keys import Key
 from node.access.state import AccessState
 from node.access.terms import Term, maker_of
 from node.access.tokens import Token
+from node.answers.offboarding import Fate, Kind
 from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
