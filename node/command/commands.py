@@ -50,7 +50,8 @@ _REPO = SectionedGroup(
             "create": "repo.repositories:create",
             "fork": "repo.repositories:fork",
             "import": "repo.imports:import_",
-            "mirror": "repo.mirror:mirror",
+            "export": "repo.export:export",
+            "mirror": "repo.export:export",
         },
         "Look up": {
             "list": "repo.repositories:show_list",

@@ -1,4 +1,4 @@
-"""The destination of ``repo mirror --all``. It decides where the mirror of each repository lies.
+"""The destination of ``repo export --all``. It decides where the mirror of each repository lies.
 
     .gitquorum-mirror/            marks the folder, is locked by a run, and holds unfinished clones
     OWNER/NAME.git/               a mirror; the file gitquorum-identity says of which repository
@@ -94,7 +94,7 @@ def opened(path: Path, reporter: Reporter) -> Iterator[MirrorFolder]:
     marker = path / MARKER
     if not marker.is_dir() and not _is_vacant(path):
         raise CommandError(
-            f"{path} exists, and repo mirror --all did not write it: choose a new or empty folder",
+            f"{path} exists, and repo export --all did not write it: choose a new or empty folder",
             Exit.USAGE,
         )
     # The folder will hold private repositories.

@@ -60,6 +60,6 @@ def export_repository(
     if stored.get("large_files", 0) > downloads.uploaded_count:
         reporter.progress(
             f"{repository} also stores large files that its commits do not point to; "
-            "only repo mirror --all saves those"
+            "only repo export --all saves those"
         )
     return Export(new, len(releases), pulls.total, kept + pulls.kept, downloads.lacking)

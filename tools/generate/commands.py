@@ -13,6 +13,7 @@ from typer.main import get_command
 from node.__main__ import app
 from node.command.commands import SECTIONS
 from node.command.help import Row, arguments_of, options_of
+from node.command.lazy import LazyGroup
 from node.command.options import At, Json, Yes
 from tools.generate.pages import DOCS, filled, with_urls_as_code, write_or_check
 
@@ -46,13 +47,20 @@ def commands_in(
 ) -> Iterator[tuple[str, TyperCommand | TyperGroup]]:
     """Yields the command with its full name, and then its subcommands."""
     yield name, command
-    if isinstance(command, TyperGroup):
+    if isinstance(command, LazyGroup):
         for verb, each in command.commands.items():
-            yield from commands_in(f"{name} {verb}", each)
+            if not command.original_of(verb):
+                yield from commands_in(f"{name} {verb}", each)
 
 
 def link(name: str, label: str) -> str:
     return f"[`{label}`](#gitquorum-{name.replace(' ', '-')})"
+
+
+def subcommand(name: str, group: LazyGroup, verb: str) -> str:
+    if original := group.original_of(verb):
+        return f"`{verb}` (an alias of `{original}`)"
+    return link(f"{name} {verb}", verb)
 
 
 def synopsis(name: str, command: TyperCommand) -> str:
@@ -69,7 +77,8 @@ def entry(name: str, command: TyperCommand | TyperGroup) -> str:
     heading = f"{level} gitquorum {name}"
     text = markdown(command.help or "")
     if isinstance(command, TyperGroup):
-        links = ", ".join(link(f"{name} {verb}", verb) for verb in command.commands)
+        assert isinstance(command, LazyGroup)
+        links = ", ".join(subcommand(name, command, verb) for verb in command.commands)
         return f"{heading}\n{text}\n\nCommands: {links}."
 
     parts = [f"{heading}\n{synopsis(name, command)}\n{text}"]

@@ -204,7 +204,7 @@ def _reference(best: Best) -> str:
 
 
 def _mirror(best: Best) -> str:
-    return f"gitquorum repo mirror --id {best.copy.id} --local --node {best.node}"
+    return f"gitquorum repo export --id {best.copy.id} --local --node {best.node}"
 
 
 def _answers(member: ListedNode) -> bool:

@@ -15,7 +15,7 @@ from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from node.command.doctor.incomplete import repositories_complete
 from node.command.local.home import ClusterNode
-from node.command.repo.mirror import mirror
+from node.command.repo.export import export
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer
@@ -94,7 +94,7 @@ def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, t
     assert all(words in found.detail for words in (BIG, "gitquorum restore"))
     assert backup(node.url, tmp_path / "second", None, Recorder())["unfinished"] == [BIG]
     with pytest.raises(CommandError, match="is incomplete, because"):
-        mirror(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
+        export(node.url, BIG, tmp_path / "part.git", Recorder(), by_id=True)
     with pytest.raises(CommandError, match="not restored"):
         restore(node.url, node.backup, Recorder(), only=[BIG], number=2)
 

@@ -79,7 +79,7 @@ ELSEWHERE = {
     "repo purge": "finds the repository as repo undelete does",
     **dict.fromkeys(("repo import", "repo rescue"), "create a repository, or refuse a renamed one"),
     **dict.fromkeys(
-        ("open", "repo mirror", "repo sweep", "repo restore-ref", "repo reviews", "lfs unlock"),
+        ("open", "repo export", "repo sweep", "repo restore-ref", "repo reviews", "lfs unlock"),
         "only pass the name on to the node",
     ),
     **dict.fromkeys(
@@ -93,6 +93,7 @@ ELSEWHERE = {
         ("push-mirror token", "push-mirror retry", "push-mirror resume", "push-mirror remove"),
         "take the name of a mirror",
     ),
+    "repo mirror": "is an alias of repo export",
     "init": "takes the name of a new cluster",
     "push-mirror add": "finds the repositories as hook add does",
     "push-mirror overwrite": "takes the name that the mirror's error prints",

@@ -8,8 +8,8 @@ import pytest
 
 from node.client.errors import CommandError
 from node.client.rest import get
+from node.command.repo.export import export
 from node.command.repo.imports import import_
-from node.command.repo.mirror import mirror
 from node.exporting.large_files import Lack
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
@@ -94,7 +94,7 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(
     target = tmp_path / "mirror.git"
     commit_large(node, path, b"first")
     import_(node.address, str(path), "team/lost", Recorder())
-    mirror(node.address, "team/lost", target, Recorder())
+    export(node.address, "team/lost", target, Recorder())
 
     node.git("checkout", "-b", "next", cwd=path)
     lost = commit_large(node, path, b"lost", lost=True)
@@ -112,12 +112,12 @@ def test_a_missing_large_file_does_not_prevent_copying_the_other_files(
             "node.exporting.large_files._save", lambda *_: Lack("the download was damaged")
         )
         with pytest.raises(CommandError, match=r"except for 1 large file.*--missing-files"):
-            mirror(node.address, "team/lost", target, Recorder())
-        mirror(node.address, "team/lost", target, Recorder(), missing_files=True)
+            export(node.address, "team/lost", target, Recorder())
+        export(node.address, "team/lost", target, Recorder(), missing_files=True)
     # A file that was never uploaded is listed, but is not an error.
-    mirror(node.address, "team/lost", target, Recorder())
+    export(node.address, "team/lost", target, Recorder())
     assert {file.read_bytes() for file in target.glob("lfs/objects/*/*/*")} == {b"first", b"last"}
     assert (target / "HEAD").read_text() == "ref: refs/heads/next\n"
     capsys.readouterr()
-    mirror(node.address, "team/lost", target, Recorder(as_json=True))
+    export(node.address, "team/lost", target, Recorder(as_json=True))
     assert f"{lost} art.bin" in capsys.readouterr().out

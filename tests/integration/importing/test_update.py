@@ -9,8 +9,8 @@ from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
 from node.client.sending import ref_batches
 from node.client.sending.pieces import refs_of
+from node.command.repo.export import export
 from node.command.repo.imports import import_
-from node.command.repo.mirror import mirror
 from node.command.repo.names import rename
 from node.importing import repository
 from node.importing.plan import Plan, plan
@@ -249,12 +249,12 @@ def test_a_mirror_follows_changes_to_the_repository_name_and_description(tmp_pat
         path = node.server.work(commits=1)
         target = tmp_path / "mirror.git"
         import_(node.url, str(path), "alice/project", Recorder())
-        mirror(node.url, "alice/project", target, Recorder())
+        export(node.url, "alice/project", target, Recorder())
         with pytest.raises(CommandError, match="is not a mirror"):
-            mirror(node.url, "alice/project", path / ".git", Recorder())
+            export(node.url, "alice/project", path / ".git", Recorder())
         rename(node.url, "alice/project", "alice/shop", Recorder(), keep_access=False)
         node.do("PATCH", "/access", {"alice/shop": {"about": "-The shop"}})
-        mirror(node.url, "alice/shop", target, Recorder())
+        export(node.url, "alice/shop", target, Recorder())
         origin = node.git("remote", "get-url", "origin", cwd=target).out.strip()
         assert origin == node.server.url("alice/shop")
         assert (target / "description").read_text() == "-The shop\n"

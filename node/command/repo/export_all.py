@@ -1,4 +1,4 @@
-"""``gitquorum repo mirror --all``: prints what an export has saved and left out."""
+"""``gitquorum repo export --all``: prints what an export has saved and left out."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,7 +11,7 @@ from node.common.text.wording import counted
 from node.exporting.all_repositories import Outcome, Saved, export_all
 
 
-def mirror_all(url: str, path: Path, output: Output, *, missing_files: bool) -> None:
+def export_and_report(url: str, path: Path, output: Output, *, missing_files: bool) -> None:
     """Raises ``CommandError``, after printing the result, if something was not saved."""
     outcome = export_all(url, path, output)
     output.result(_as_json(outcome), "\n".join(map(printable, _lines(outcome))))
@@ -61,7 +61,7 @@ def _lines(outcome: Outcome) -> Iterator[str]:
         yield f"saved {counted(pulls, 'pull request')}"
     sections = {
         "left out": outcome.left_out,
-        "left in the trash (a cluster admin can save one with repo mirror --id ID)": [
+        "left in the trash (a cluster admin can save one with repo export --id ID)": [
             f"{each['repo_id']}, with the ID {each['id']}" for each in outcome.trash
         ],
         "kept from earlier runs, but no longer shown by the cluster": list(map(str, outcome.kept)),

@@ -1,4 +1,4 @@
-"""``repo mirror`` saves releases, and ``--all`` saves every repository or says what it has not."""
+"""``repo export`` saves releases, and ``--all`` saves every repository or says what it has not."""
 
 import asyncio
 import errno
@@ -36,7 +36,7 @@ class Leaver:
         self.folder = folder
 
     async def save(self, options="", **expected):
-        ran = await self.shell.run(f"repo mirror --all {self.folder} --json {options}", **expected)
+        ran = await self.shell.run(f"repo export --all {self.folder} --json {options}", **expected)
         return json.loads(ran.out)
 
     async def upload(self, name, content):
@@ -151,7 +151,7 @@ async def test_a_mirror_has_every_release_under_a_safe_name_of_its_own(
         number = await user.release(WEB, "v1", files.items(), body="published")
         with monkeypatch.context() as plain_disk:
             plain_disk.setattr(os, "link", refuse_link)
-            ran = await user.shell.run(f"repo mirror {WEB} {target}")
+            ran = await user.shell.run(f"repo export {WEB} {target}")
         assert "7 releases" in ran.out
         assert "do not point to" not in ran.err
         assert {file.read_text() for file in root.glob("*/notes.md")} == {*tags, "published"}
@@ -160,12 +160,12 @@ async def test_a_mirror_has_every_release_under_a_safe_name_of_its_own(
         assert len(set(paths)) == len(paths)
 
         await user.shell.rest("DELETE", f"/api/v3/repos/{WEB}/releases/{number}")
-        result = json.loads((await user.shell.run(f"repo mirror {WEB} {target} --json")).out)
+        result = json.loads((await user.shell.run(f"repo export {WEB} {target} --json")).out)
         assert result["releases"] == 6
         assert result["kept"] == [str(root / f"v1-{number}")]
         assert assets_in(root / f"v1-{number}") == files
 
-        ran = await user.shell.run(f"repo mirror --id {WEB} {tmp_path / 'by-id.git'}")
+        ran = await user.shell.run(f"repo export --id {WEB} {tmp_path / 'by-id.git'}")
         assert "--id leaves out the notes" in ran.err
 
 
@@ -274,13 +274,13 @@ async def test_wrong_arguments_a_foreign_folder_and_a_missing_token_are_refused(
         (user.folder / "thesis").write_text("mine")
         new = tmp_path / "new"
         for words in ("", f"--all {WEB} {new}", f"--all --id {new}", f"--all --local {new}"):
-            await user.shell.run(f"repo mirror {words}", code=2)
-        ran = await user.shell.run(f"repo mirror --all {user.folder}", code=2)
+            await user.shell.run(f"repo export {words}", code=2)
+        ran = await user.shell.run(f"repo export --all {user.folder}", code=2)
         assert "choose a new or empty folder" in ran.err
         assert os.listdir(user.folder) == ["thesis"]
 
         user.shell.token = ""
-        ran = await user.shell.run(f"repo mirror --all {new}", code=1)
+        ran = await user.shell.run(f"repo export --all {new}", code=1)
         assert "you are not signed in" in ran.err
         assert not new.exists()
 

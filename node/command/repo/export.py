@@ -1,4 +1,4 @@
-"""``gitquorum repo mirror``: keeps a plain git copy of a repository. It works from any node, even
+"""``gitquorum repo export``: keeps a plain git copy of a repository. It works from any node, even
 an isolated one."""
 
 from collections.abc import Mapping
@@ -20,7 +20,7 @@ from node.exporting.repository import export_repository
 ALL_FOLDER = "repositories"
 
 
-def mirror(
+def export(
     url: NodeUrl,
     name: Annotated[
         str | None,
@@ -56,7 +56,7 @@ def mirror(
     """Create or update a local bare mirror of a repository, with its default branch, large files,
     releases and pull requests.
 
-    To take everything with you, run: gitquorum repo mirror --all FOLDER. It saves every repository
+    To take everything with you, run: gitquorum repo export --all FOLDER. It saves every repository
     and wiki, and lists what it leaves out. If it is interrupted, run it again.
 
     With --id, a cluster admin can also save a repository in the trash, an outpost, or the old copy
@@ -70,19 +70,19 @@ def mirror(
             raise CommandError("--all takes only a folder, and no repository", Exit.USAGE)
         if by_id or local:
             raise CommandError("--all cannot be used with --id or --local", Exit.USAGE)
-        # Imported late, to keep other mirror runs fast.
-        from node.command.repo.mirror_all import mirror_all
+        # Imported late, to keep other exports fast.
+        from node.command.repo.export_all import export_and_report
 
-        mirror_all(url, Path(name or ALL_FOLDER), output, missing_files=missing_files)
+        export_and_report(url, Path(name or ALL_FOLDER), output, missing_files=missing_files)
     elif name is None:
         raise CommandError("name a repository as OWNER/REPO, or use --all", Exit.USAGE)
     elif by_id:
-        _mirror_id(url, name, folder, output, local=local, missing_files=missing_files)
+        _export_id(url, name, folder, output, local=local, missing_files=missing_files)
     else:
-        _mirror_one(url, name, folder, output, local=local, missing_files=missing_files)
+        _export_one(url, name, folder, output, local=local, missing_files=missing_files)
 
 
-def _mirror_one(
+def _export_one(
     url: str, name: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool
 ) -> None:
     repository = repository_name(name)
@@ -110,7 +110,7 @@ def _mirror_one(
     _report(result, "\n".join(lines), lacking, output, accepted=missing_files)
 
 
-def _mirror_id(
+def _export_id(
     url: str, name: str, folder: Path | None, output: Output, *, local: bool, missing_files: bool
 ) -> None:
     from node.exporting.by_id import export_by_id
