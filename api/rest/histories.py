@@ -14,7 +14,7 @@ from node.answers.history import (
     Update,
     VoterSetState,
 )
-from node.common.text.import_source import source_in
+from node.common.import_source import source_in
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.certificate import Certificate, SignedVote
 from node.protocol.model.change import Request

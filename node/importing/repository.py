@@ -39,7 +39,7 @@ from node.client.sending.local import LocalGitFailed, LocalRepository
 from node.client.sending.pieces import Sender, refs_of
 from node.client.uploads import absent_from, upload_all
 from node.client.writes import settled, show_notes, write
-from node.common.text.import_source import creation_key, source_digest
+from node.common.import_source import creation_key, source_digest
 from node.common.text.wording import counted
 from node.importing.events import expected_events, hooks_of, review_events
 from node.importing.large_files import collect

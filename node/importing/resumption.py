@@ -20,7 +20,7 @@ from node.client.repositories import path_of
 from node.client.rest import get_even_if_incomplete
 from node.client.sending.local import LocalRepository
 from node.client.sending.pieces import all_pages
-from node.common.text.import_source import source_digest
+from node.common.import_source import source_digest
 from node.protocol.model.names import INCOMPLETE_PREFIXES, TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 

@@ -8,7 +8,7 @@ from urllib.parse import unquote
 
 import msgspec
 
-from node.common.text.target_tokens import authorization
+from node.hooks.mirrors.tokens import authorization
 from node.protocol.model.lfs import LargeFile
 
 MARGIN_S = 5.0

@@ -17,9 +17,9 @@ from yarl import URL
 
 from node.access.hooks import split_url
 from node.common.tasks import offloaded
-from node.common.text.target_tokens import authorization, quoted
 from node.hooks.mirrors.advertisement import Advertisement
 from node.hooks.mirrors.lfs_batch import MALFORMED, Action, Batch, Error, object_of
+from node.hooks.mirrors.tokens import authorization, quoted
 from node.hooks.receivers import failure_of, retry_after_s
 from node.net.proxies import BadProxy, proxy_options
 from node.net.resolver import UncachedConnector

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import IO, TypeVar
 
 from node.common.text.printable import printable
-from node.common.text.target_tokens import authorization, quoted
+from node.hooks.mirrors.tokens import authorization, quoted
 from node.net.proxies import BadProxy, proxy_address
 from node.ports.errors import PackRefused
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote

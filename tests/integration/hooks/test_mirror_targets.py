@@ -6,8 +6,8 @@ from hashlib import sha256
 
 import pytest
 
-from node.common.text.target_tokens import authorization
 from node.hooks.mirrors.targets import HttpTargets
+from node.hooks.mirrors.tokens import authorization
 from node.ports.mirrors import Cause, MirrorFailed, Remote
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile

@@ -6,7 +6,7 @@ import pytest
 from node.client.errors import CommandError
 from node.client.sending.pieces import Sender, refs_of
 from node.command.repo.imports import import_
-from node.common.text.import_source import creation_key, source_digest, source_in
+from node.common.import_source import creation_key, source_digest, source_in
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 

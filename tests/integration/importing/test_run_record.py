@@ -7,7 +7,7 @@ import pytest
 from node.client.errors import CommandError
 from node.client.sending.pieces import refs_of
 from node.command.repo.imports import import_
-from node.common.text.import_source import source_digest
+from node.common.import_source import source_digest
 from node.importing.resumption import is_half
 from node.protocol.features import Feature
 from tests.support.fakes.command_cluster import Recorder
