@@ -94,7 +94,8 @@ def _of_peer(member: _Member, peer: PeerState, *, is_heard: bool) -> NodeStatus:
     """A heartbeat carries no health report, so it shows only that the peer runs."""
     if peer.state == "alive" or is_heard:
         return _status(member, Health(node_id=peer.node), "", ready=True)
-    return _status(member, None, f"this node cannot reach {peer.node}: {peer.reason}", ready=False)
+    cause = peer.reason.removeprefix(f"{peer.node} cannot be reached: ")
+    return _status(member, None, f"this node cannot reach {peer.node}: {cause}", ready=False)
 
 
 def _status(member: _Member, health: Health | None, reason: str, *, ready: bool) -> NodeStatus:
