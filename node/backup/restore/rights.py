@@ -309,7 +309,9 @@ class Rights:
             for name, record in present.items()
             if not (name in own and record.get("admin"))
         }
-        yield from surplus(others, as_migrated(self.saved.records, present))
+        # The backup may have been made before a removed account's grants were cleaned up.
+        saved, _ = possible_of(self.saved.records, self.saved.records.keys(), self.saved.removed)
+        yield from surplus(others, as_migrated(saved, present))
 
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.

@@ -28,11 +28,12 @@ TARGET = "https://ci.example.org"
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory):
     """Returns a folder with backup 1, and one that also has backup 2, which revokes access.
-    Both backups have the same time."""
+    Both backups have the same time, and backup 2 still has the grant of a removed account."""
     top = tmp_path_factory.mktemp("original")
     with (
         operated(top / "node", hook_targets=(TARGET,)) as node,
         patch("node.backup.save.backup.datetime", wraps=datetime) as clock,
+        patch("node.service.offboarding.cleanup.cleanups", return_value=()),
     ):
         clock.now.return_value = datetime.now(UTC)
         node.do("PATCH", "/access", {"bob": {"kind": "user"}, "acme": {"kind": "group"}})
