@@ -17,11 +17,12 @@ from api.web.revisions import Rev
 from node.access.protect import Rule
 from node.access.ref_patterns import lookup
 from node.common.tasks import offloaded
+from node.github.values import Json, escaped
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX, check_deletable_ref, check_writable_ref
 from node.protocol.model.outpost_refs import visible
 from node.workers.objects.calls import CallResult, Sha
-from node.workers.objects.shapes import Json, escaped, short_ref
+from node.workers.objects.shapes import short_ref
 
 REFS_PER_PAGE = 1000
 

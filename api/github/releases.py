@@ -27,6 +27,7 @@ from api.web.releases import download_asset, visible_releases
 from api.web.revisions import default_branch
 from node.access import protect
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
+from node.github.values import Json, timestamp
 from node.ports.errors import DiskFull, FileRefused
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Digest, Oid, RefName, RepoId
@@ -43,7 +44,6 @@ from node.service.metadata.releases import (
     latest_of,
 )
 from node.workers.objects.calls import CallResult
-from node.workers.objects.shapes import Json, timestamp
 
 TAG_POLL_S = 0.25
 TAG_POLLS = 20

@@ -20,14 +20,14 @@ from node.access.rules import CLUSTER, Right
 from node.access.terms import Term
 from node.access.visibility import Visibility, patch_for
 from node.config import Config
-from node.hooks import github
+from node.github import repositories as shapes
+from node.github.values import Json, timestamp
 from node.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
-from node.workers.objects.shapes import Json, timestamp
 
 PERMISSIONS = {
     "pull": Right.FETCH,
@@ -81,7 +81,7 @@ async def user(req: ApiRequest) -> Response:
     shown = owner_of(req, login)
     reveals_kind = req.signed_in or isinstance(access.state.records.get(login), Group)
     if login == req.login or not reveals_kind:
-        shown = github.user(_config(req), login)
+        shown = shapes.user(site_config(req), login)
     unknown = dict.fromkeys(("company", "blog", "location", "email", "hireable", "bio"))
     is_site_admin = not named and req.may(Right.ADMIN, CLUSTER)
     return req.answer(shown | _PROFILE | unknown | {"site_admin": is_site_admin})
@@ -278,7 +278,7 @@ def _created(req: ApiRequest, name: RepositoryName, outcome: Outcome) -> ApiRequ
 
 
 def owner_of(req: ApiRequest, login: str) -> Json:
-    return github.owner(_config(req), login, req.service.access.state)
+    return shapes.owner(site_config(req), login, req.service.access.state)
 
 
 def role_of(right: Right) -> Json:
@@ -291,7 +291,7 @@ def role_of(right: Right) -> Json:
 def organization_of(req: ApiRequest, login: str) -> Json:
     url = f"{req.site_url}{PREFIX}/orgs/{login}"
     return {
-        **github.organization(_config(req), login),
+        **shapes.organization(site_config(req), login),
         **_PROFILE,
         **{f"{name}_url": f"{url}/{name}" for name in ("repos", "events", "hooks", "issues")},
         **{f"{name}_url": f"{url}/{name}{{/member}}" for name in ("members", "public_members")},
@@ -317,7 +317,7 @@ def summary(req: ApiRequest, register: Register) -> Json:
     name = req.full_name(register)
     req.backend.numbers[str(number_of(register.repository))] = register.repository
     access = req.service.access.state
-    shown = github.repository(_config(req), register.repository, name, register.head, access, 0)
+    shown = shapes.repository(site_config(req), register.repository, name, register.head, access, 0)
     return shown | {
         "url": f"{req.site_url}{PREFIX}/repos/{name}",
         "permissions": permissions,
@@ -330,10 +330,10 @@ def summary(req: ApiRequest, register: Register) -> Json:
 
 
 def user_of(req: ApiRequest, login: str) -> Json:
-    return github.user(_config(req), login)
+    return shapes.user(site_config(req), login)
 
 
-def _config(req: ApiRequest) -> Config:
+def site_config(req: ApiRequest) -> Config:
     """Returns the configuration with this request's site URL, for the JSON builders that are shared
     with webhooks."""
     return req.config.model_copy(update={"public_url": req.site_url})

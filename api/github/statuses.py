@@ -13,6 +13,7 @@ from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.contents import run_page
 from node.common.tasks import INLINE_MAX
+from node.github.values import Json, timestamp
 from node.ports.errors import RepositoryAbsent
 from node.service.metadata import statuses
 from node.service.metadata.required import rights_of_report
@@ -21,7 +22,6 @@ from node.service.metadata.summary import Summarizer
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency
 from node.service.routing import to_first_voter
-from node.workers.objects.shapes import Json, timestamp
 from node.workers.revisions import FULL_ID
 
 

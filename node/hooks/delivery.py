@@ -22,6 +22,8 @@ from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
 from node.common.tasks import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
+from node.github import repositories
+from node.github.hooks import ping
 from node.hooks import commits, github, signatures, slack
 from node.hooks.backlog import Waiting, id_of
 from node.hooks.events import EventHistory, Movement
@@ -235,7 +237,7 @@ class Delivery:
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
             case "github":
-                body = msgspec.json.encode(github.ping(self._config, id_of(name, hook), hook))
+                body = msgspec.json.encode(ping(self._config, id_of(name, hook), hook))
             case "slack":
                 body = slack.message(f"This is a test of the gitquorum webhook {short_name(name)}.")
             case _:
@@ -374,7 +376,7 @@ class Delivery:
         added = await commits.added(reader, register.name, event.before, event.new, base)
 
         access = self._access.state
-        shown = github.repository(
+        shown = repositories.repository(
             self._config, key, access.lists.shown(register), head, access, event.last.at_ms // 1000
         )
         tagged = None
@@ -382,7 +384,7 @@ class Delivery:
             tagged = branch_at.get(added.head.oid)
         push = github.push(
             repository=shown,
-            sender=github.user(self._config, event.last.pusher),
+            sender=repositories.user(self._config, event.last.pusher),
             ref=ref,
             old=event.before,
             new=event.new,

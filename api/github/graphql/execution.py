@@ -30,8 +30,8 @@ from api.github.request import ApiRequest
 from api.github.root import EXCLUDED
 from api.problems import problem
 from api.server.middleware import noted
+from node.github.values import Json
 from node.protocol.model.ids import RepoId
-from node.workers.objects.shapes import Json
 
 BODY_BYTES_MAX = 32 * 1024
 TOKENS_MAX = 1000

@@ -22,9 +22,9 @@ from api.github.request import ApiRequest
 from api.problems import KINDS, problem
 from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.access.terms import Term
+from node.github.values import Json
 from node.protocol.model.ids import RepoId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
-from node.workers.objects.shapes import Json
 
 PAGE_MAX = 100
 BYTES_MAX = 32 * 1024**2

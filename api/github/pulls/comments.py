@@ -12,13 +12,13 @@ from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, writ
 from api.github.request import ApiRequest
 from api.problems import problem
 from api.web.pull_commits import WorkerCommits
+from node.github.values import Json
 from node.ports.errors import EditRefused
 from node.pulls.commits import Moved, Place
 from node.pulls.errors import PullAbsent
 from node.pulls.records import Comment, Pull, Side, number_of_id
 from node.service.pulls.reviews import Commented, Kind, LineComment
 from node.service.pulls.store import Stored
-from node.workers.objects.shapes import Json
 
 _Number = Annotated[int, Meta(ge=1, le=2**31)]
 
@@ -81,20 +81,17 @@ async def all_of(req: ApiRequest, stored: Stored, kind: Kind) -> list[Comment]:
 
 async def shown(req: ApiRequest, pull: Pull, comments: Sequence[Comment]) -> list[Json]:
     """Describes comments of one kind."""
+    shape = shapes.of(req)
     anchors = list(dict.fromkeys(each.anchor for each in comments if each.anchor))
     if not anchors:
-        return [shapes.conversation_comment(req, pull, each) for each in comments]
+        return [shape.conversation_comment(pull, each) for each in comments]
     moved: Sequence[Moved | None]
     try:
         moved = await WorkerCommits(req).follow(req.register, pull.base_oid, pull.head_oid, anchors)
     except EditRefused:  # the request's commits are gone
         moved = [None] * len(anchors)
     places = dict(zip(anchors, moved, strict=True))
-    return [
-        shapes.line_comment(req, pull, each, places[each.anchor])
-        for each in comments
-        if each.anchor
-    ]
+    return [shape.line_comment(pull, each, places[each.anchor]) for each in comments if each.anchor]
 
 
 async def show(kind: Kind, req: ApiRequest) -> Response:

@@ -5,7 +5,6 @@ from typing import Literal, cast
 from msgspec import UNSET, UnsetType
 from starlette.responses import Response
 
-from api.github import repositories
 from api.github.contents import commit as show_commit
 from api.github.pulls import shapes
 from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, written
@@ -92,8 +91,8 @@ async def _listed(req: ApiRequest, wanted: Selection) -> Response:
     paging = req.paging()
     page = await req.service.pulls.reader.select(req.register, wanted, paging.window)
     req.link(paging, page.total)
-    repository = repositories.summary(req, req.register)
-    return req.answer([shapes.summary(req, pull, repository) for pull in page.pulls])
+    shape = shapes.of(req)
+    return req.answer([shape.summary(pull) for pull in page.pulls])
 
 
 def _branch_in(req: ApiRequest, head: str) -> str | None:
@@ -109,13 +108,13 @@ async def show(req: ApiRequest) -> Response:
     if req.media in ("diff", "patch"):
         return req.answer(await _compared(req, pull, "compare"), media_type="text/plain")
     if not pull.is_open:
-        return req.answer(shapes.full(req, pull, pull.size))
+        return req.answer(shapes.of(req).full(pull, pull.size))
 
     reader = req.service.pulls.reader
     commits = WorkerCommits(req)
     size = await reader.size_of(req.register, pull, commits)
     judged = await reader.judged(req.register, pull, req.who, commits)
-    return req.answer(shapes.full(req, pull, size, judged))
+    return req.answer(shapes.of(req).full(pull, size, judged.judgment))
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:
@@ -151,7 +150,7 @@ async def create(req: ApiRequest) -> Response:
     proposal = Proposal(asked.title, head, base, asked.body, asked.draft)
     pull = (await written(req, lambda by: req.service.pulls.requests.open(by, proposal))).pull
     req.headers["location"] = f"{req.api_url}/pulls/{pull.number}"
-    return req.answer(shapes.full(req, pull, pull.size), 201)
+    return req.answer(shapes.of(req).full(pull, pull.size), 201)
 
 
 async def update(req: ApiRequest) -> Response:
@@ -161,7 +160,7 @@ async def update(req: ApiRequest) -> Response:
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.edit(by, number_in(req), changes))).pull
     size = await req.service.pulls.reader.size_of(req.register, pull, WorkerCommits(req))
-    return req.answer(shapes.full(req, pull, size))
+    return req.answer(shapes.of(req).full(pull, size))
 
 
 async def is_merged(req: ApiRequest) -> Response:
@@ -193,21 +192,22 @@ async def update_branch(req: ApiRequest) -> Response:
 
 async def reviewers(req: ApiRequest) -> Response:
     pull = (await stored_pull(req)).pull
-    return req.answer({"users": [shapes.user(req, each) for each in pull.reviewers], "teams": []})
+    shape = shapes.of(req)
+    return req.answer({"users": [shape.user(each) for each in pull.reviewers], "teams": []})
 
 
 async def add_reviewers(req: ApiRequest) -> Response:
     logins = _reviewers_in(req)
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.ask(by, number_in(req), logins))).pull
-    return req.answer(shapes.summary(req, pull), 201)
+    return req.answer(shapes.of(req).summary(pull), 201)
 
 
 async def remove_reviewers(req: ApiRequest) -> Response:
     logins = _reviewers_in(req)
     requests = req.service.pulls.requests
     pull = (await written(req, lambda by: requests.stop_asking(by, number_in(req), logins))).pull
-    return req.answer(shapes.summary(req, pull))
+    return req.answer(shapes.of(req).summary(pull))
 
 
 def _reviewers_in(req: ApiRequest) -> tuple[str, ...]:

@@ -9,11 +9,11 @@ from api.github.pulls.calls import Body, commit_in, number_in, stored_pull, writ
 from api.github.pulls.comments import OnLine
 from api.github.request import ApiRequest
 from api.problems import problem
+from node.github.values import Json
 from node.pulls.edits import review_of
 from node.pulls.records import Review, Verdict
 from node.service.pulls.reviews import NewReview
 from node.service.pulls.store import Stored
-from node.workers.objects.shapes import Json
 
 _VERDICTS: dict[str, Verdict] = {
     "APPROVE": "approved",
@@ -58,7 +58,8 @@ async def _shown(req: ApiRequest, stored: Stored, reviews: list[Review]) -> list
     store = req.service.pulls.reader.store
     texts = await store.comments(req.register, stored, {each.id for each in reviews})
     bodies = {each.id: each.body for each in texts}
-    return [shapes.review(req, stored.pull, each, bodies.get(each.id, "")) for each in reviews]
+    shape = shapes.of(req)
+    return [shape.review(stored.pull, each, bodies.get(each.id, "")) for each in reviews]
 
 
 async def comments_of(req: ApiRequest) -> Response:
@@ -82,18 +83,18 @@ async def create(req: ApiRequest) -> Response:
     )
     reviews = req.service.pulls.reviews
     done = await written(req, lambda by: reviews.review(by, number_in(req), new))
-    return req.answer(shapes.review(req, *done))
+    return req.answer(shapes.of(req).review(*done))
 
 
 async def update(req: ApiRequest) -> Response:
     body = req.decode_body(_Text).body
     ids = number_in(req), number_in(req, "review")
     done = await written(req, lambda by: req.service.pulls.reviews.set_text(by, *ids, body))
-    return req.answer(shapes.review(req, *done))
+    return req.answer(shapes.of(req).review(*done))
 
 
 async def dismiss(req: ApiRequest) -> Response:
     reason = req.decode_body(_Dismissal).message
     ids = number_in(req), number_in(req, "review")
     done = await written(req, lambda by: req.service.pulls.reviews.dismiss(by, *ids, reason))
-    return req.answer(shapes.review(req, *done))
+    return req.answer(shapes.of(req).review(*done))

@@ -9,7 +9,7 @@ from api.github.settings import by_name, records
 from node.access.records import Group
 from node.access.roles import Holder, accounts_of, role_of_account
 from node.access.rules import Right
-from node.workers.objects.shapes import Json
+from node.github.values import Json
 
 
 async def index(req: ApiRequest) -> list[Json]:

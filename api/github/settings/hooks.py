@@ -14,10 +14,10 @@ from api.github.settings import fixed, hook_events, records
 from node.access.hook_rights import of_pattern
 from node.access.hooks import PREFIX, Hook, HookName, short_name
 from node.access.rules import Right
+from node.github.hooks import described, events_of
+from node.github.values import Json
 from node.hooks.backlog import id_of
-from node.hooks.github import described, events_of
 from node.protocol.model.ids import number_of
-from node.workers.objects.shapes import Json
 
 MASK = "********"
 """The placeholder for the secret in responses.

@@ -15,8 +15,8 @@ from api.problems import problem
 from node.access.records import RepositoryRecord
 from node.access.ssh_keys import Key, public_key
 from node.access.state import AccessState
+from node.github.values import Json, timestamp
 from node.protocol.model.ids import number_of
-from node.workers.objects.shapes import Json, timestamp
 
 
 class _NewKey(Struct):

@@ -9,8 +9,8 @@ from api.github.settings import fixed, records
 from api.problems import problem
 from node.access.records import Group, User
 from node.access.rules import Right
+from node.github.values import Json
 from node.protocol.model.names import check_owner
-from node.workers.objects.shapes import Json
 
 
 class _Settings(Struct):

@@ -9,7 +9,7 @@ from api.github.repositories import owner_of
 from api.github.request import ApiRequest
 from api.github.settings import fixed, teams
 from node.access.records import ROLES
-from node.workers.objects.shapes import Json
+from node.github.values import Json
 
 
 class People(Struct, forbid_unknown_fields=True):

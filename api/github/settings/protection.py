@@ -27,7 +27,7 @@ from node.access.protect import Rule
 from node.access.records import EVERY_WRITER, Protection
 from node.access.rules import Right
 from node.access.state import AccessState
-from node.workers.objects.shapes import Json, escaped
+from node.github.values import Json, escaped
 
 _LACKING = (
     "required_linear_history required_conversation_resolution required_signatures "

@@ -10,9 +10,9 @@ from api.github.request import ApiRequest
 from api.github.settings import fixed
 from api.problems import Problem, problem
 from node.access.records import Record
+from node.github.values import Json
 from node.protocol.consensus.outcome import Outcome
 from node.service.admin.access_edits import Check
-from node.workers.objects.shapes import Json
 
 PERMISSIONS = {"read": "pull", "write": "push", "admin": "admin"}
 """GitHub's name for each role."""

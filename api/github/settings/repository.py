@@ -12,8 +12,8 @@ from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from node.access.visibility import Visibility, patch_for
 from node.catalog.repository_edits import NameTaken
+from node.github.values import Json
 from node.protocol.model.names import RepositoryName
-from node.workers.objects.shapes import Json
 
 
 class _Topics(Struct):

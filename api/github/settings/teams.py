@@ -25,8 +25,8 @@ from node.access.roles import granted_groups
 from node.access.rules import CLUSTER, RIGHTS, SELF, Right, right_to_record
 from node.access.state import AccessState
 from node.access.terms import Term
+from node.github.values import Json, timestamp
 from node.protocol.model.ids import OwnerId, RepoId, number_of
-from node.workers.objects.shapes import Json, timestamp
 
 NUMBER_MAX = 1000
 

@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from itertools import islice
 
 from node.common.bounded_dict import BoundedDict
+from node.github.values import Json, escaped
 from node.workers.charsets import text_of
 from node.workers.comparison import Comparison, merge_bases
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
@@ -13,7 +14,7 @@ from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, valid
-from node.workers.objects.shapes import Json, escaped, result_of
+from node.workers.objects.shapes import result_of
 
 FILES_MAX = 300
 PATHS_LENGTH_MAX = 256 * 1024

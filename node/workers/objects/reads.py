@@ -4,11 +4,12 @@ from base64 import encodebytes
 from codecs import getincrementaldecoder
 from contextlib import suppress
 
+from node.github.values import Json, escaped
 from node.workers.git import LINK, SUBMODULE, Absent, Entry, Git, TooMuch, entries_of
 from node.workers.objects import shapes
 from node.workers.objects.calls import Call, CallResult, Refused
 from node.workers.objects.lookup import parse, types_of, valid
-from node.workers.objects.shapes import Json, result_of
+from node.workers.objects.shapes import result_of
 from node.workers.readme import find_readme, follow_symlinks
 from node.workers.submodules import submodules_of
 
@@ -94,7 +95,7 @@ def tags(git: Git, call: Call) -> CallResult:
 
     def shown(name: str, oid: str) -> Json:
         archives = {
-            f"{form}_url": f"{call.api_url}/{form}/{shapes.escaped(name)}"
+            f"{form}_url": f"{call.api_url}/{form}/{escaped(name)}"
             for form in ("zipball", "tarball")
         }
         return shapes.short_ref(call.api_url, name, oid) | archives | {"node_id": name}

@@ -1,12 +1,12 @@
-"""Converts Git objects to GitHub's JSON format."""
+"""Converts the Git objects that a worker has parsed to GitHub's JSON. ``node/github`` has the
+shapes that need no worker."""
 
 import gzip
-import time
 from typing import Any
-from urllib.parse import quote
 
 import msgspec
 
+from node.github.values import Json, escaped, timestamp
 from node.protocol.model.object_format import ObjectFormat
 from node.workers.git import FOLDER, LINK, SUBMODULE, Entry
 from node.workers.identities import identity_of
@@ -16,8 +16,6 @@ from node.workers.objects.lookup import Parsed, valid
 from node.workers.revisions import short_name
 from node.workers.signatures import COMMIT_HEADERS, split_tag_message
 from node.workers.submodules import repository_here
-
-Json = dict[str, Any]
 
 COMPRESSED_ABOVE = 256 * 1024
 """Response bodies above this size are compressed, to save memory in the node."""
@@ -29,14 +27,6 @@ def result_of(content: object, **fields: Any) -> CallResult:
     return CallResult(
         gzip.compress(body, 1, mtime=0) if large else body, compressed=large, **fields
     )
-
-
-def timestamp(seconds: int) -> str:
-    return time.strftime("%Y-%m-%dT%H:%M:%SZ", time.gmtime(seconds))
-
-
-def escaped(path: str) -> str:
-    return quote(path, errors="surrogateescape")
 
 
 def type_of(mode: str) -> str:

@@ -11,6 +11,7 @@ from stat import S_ISDIR, S_ISLNK, S_ISREG
 
 from dulwich.objects import Blob, Commit, Tag, Tree
 
+from node.github.values import Json
 from node.protocol.model.names import BadRefName, check_ref_format
 from node.workers.git import Absent, Entry, Git
 from node.workers.objects import calls, shapes
@@ -18,7 +19,7 @@ from node.workers.objects.builder import Builder, Leaf, TreeEditor, object_id
 from node.workers.objects.calls import Call, CallResult, Refused, decoded
 from node.workers.objects.checkout import check_changes, check_content
 from node.workers.objects.lookup import Parsed, merge_base, parse, types_of
-from node.workers.objects.shapes import Json, result_of
+from node.workers.objects.shapes import result_of
 
 
 def put_file(git: Git, call: Call) -> CallResult:

@@ -1,0 +1,40 @@
+"""Webhooks, and the event that tests one."""
+
+from node.access.hooks import Hook
+from node.config import Config
+from node.github.repositories import user
+from node.github.values import Json, timestamp
+from node.protocol.model.ids import number_of
+
+
+def described(hook_id: str, hook: Hook) -> Json:
+    """Describes a hook without its ``config``, which may contain secrets."""
+    dates = dict.fromkeys(("created_at", "updated_at"), timestamp(hook.since // 1000))
+    return {
+        "type": "Repository",
+        "id": number_of(hook_id),
+        "name": "web",
+        "active": hook.active,
+        "events": events_of(hook),
+        **dates,
+    }
+
+
+def events_of(hook: Hook) -> list[str]:
+    return ["push", *hook.unused_events]
+
+
+def ping(config: Config, hook_id: str, hook: Hook) -> Json:
+    shown = described(hook_id, hook)
+    shown["config"] = {
+        "content_type": hook.content_type or "form",
+        "insecure_ssl": "0",
+        "url": hook.target,
+    }
+    sender = user(config, hook.by)
+    return {
+        "zen": "This is a test event from gitquorum.",
+        "hook_id": shown["id"],
+        "hook": shown,
+        "sender": sender,
+    }
