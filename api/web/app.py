@@ -18,7 +18,7 @@ from api.hosts import check_host
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.rest import public_keys
-from api.web import addresses, authorization, error_pages, go_import, sign_in, static
+from api.web import addresses, authorization, error_pages, go_import, pull_forms, sign_in, static
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
 from api.web.statuses import with_statuses
@@ -97,7 +97,7 @@ class Web:
         except Exception as error:
             await stream.stop()
             if not isinstance(error, Elsewhere):
-                return error_pages.page(req, error)
+                return await pull_forms.not_sent(req, error) or error_pages.page(req, error)
             if not stream.has_begun:
                 raise
             return error_pages.page(req, Busy("the repository has moved to another node"))

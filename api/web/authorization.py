@@ -6,7 +6,6 @@ Only this authorizer accepts the session cookie.
 
 import asyncio
 from time import monotonic
-from urllib.parse import urlsplit
 
 from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
 from api.freshness import freshness_of
@@ -152,16 +151,7 @@ async def require_visible(req: PageRequest, name: RepositoryName) -> None:
 
 
 def _check_origin(req: PageRequest) -> None:
-    """Rejects cross-origin forms.
-    ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
-    public = urlsplit(req.config.client_url)
-    host = req.request.headers.get("host", "")
-    own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
-    if req.config.public_url:
-        site = urlsplit(req.site_url)
-        own.append(f"{site.scheme}://{site.netloc}")
-    origin = req.request.headers.get("origin", "").lower()
-    if origin not in (each.lower() for each in own):
+    if not req.is_same_origin:
         raise problem(
             "forbidden", "This form did not come from a page of this server. Nothing was changed."
         )

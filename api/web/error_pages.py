@@ -1,5 +1,7 @@
 """Turns exceptions into error pages."""
 
+from dataclasses import dataclass, field
+
 from api.authorization import refusal
 from api.ranges import BAD_RANGE
 from api.request_log import log_entry_of
@@ -12,20 +14,37 @@ from node.workers.html.formatting import number
 NOTHING = "This page does not exist, or you do not have access to it."
 
 
+@dataclass(slots=True)
+class Trouble:
+    title: str
+    status: int
+    message: str
+    command: str = ""
+    headers: dict[str, str] = field(default_factory=dict)
+
+
 def page(req: PageRequest, error: Exception) -> Page:
+    trouble = explained(req, error)
+    made = req.page(
+        "trouble.html",
+        trouble.title,
+        status=trouble.status,
+        message=trouble.message,
+        sign_in=trouble.status == 401 or (trouble.status == 404 and not req.signed_in),
+        command=trouble.command,
+    )
+    made.headers |= trouble.headers
+    return made
+
+
+def explained(req: PageRequest, error: Exception) -> Trouble:
+    """Logs the error, and removes from ``req`` a repository that the viewer may not see."""
     if isinstance(error, NotFound | RepositoryAbsent) or (
         isinstance(error, AccessRefused) and error.decision.answer is Ruling.HIDDEN
     ):
         req.found = None
         req.old = False
-        return req.page(
-            "trouble.html",
-            "Not found",
-            status=404,
-            message=NOTHING,
-            sign_in=not req.signed_in,
-            command="",
-        )
+        return Trouble("Not found", 404, NOTHING)
     if isinstance(error, AccessRefused) and error.decision.answer is Ruling.UNKNOWN:
         req.found = None
         req.old = False
@@ -64,14 +83,7 @@ def page(req: PageRequest, error: Exception) -> Page:
                 "Internal error. The node logged it with request id "
                 f"{log_entry_of(scope).request_id}."
             )
-    made = req.page(
-        "trouble.html",
-        title,
-        status=what.kind.status,
-        message=message,
-        sign_in=what.kind.status == 401,
-        command=command,
-    )
+    made = Trouble(title, what.kind.status, message, command)
     if what.kind.retry_after_s is not None:
         made.headers["retry-after"] = what.headers.get("Retry-After", str(what.kind.retry_after_s))
     if what.kind is BAD_RANGE:

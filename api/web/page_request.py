@@ -1,12 +1,13 @@
 """An authorized request to the web UI, and the results that its handler can return."""
 
+import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
-from urllib.parse import parse_qsl, quote
+from urllib.parse import parse_qsl, quote, urlsplit
 
 from jinja2 import Environment
 from starlette.requests import Request
@@ -193,6 +194,19 @@ class PageRequest:
         return wants_page_or_image and not agent.startswith("Java")
 
     @property
+    def is_same_origin(self) -> bool:
+        """Whether a form comes from a page of this server.
+        ``SameSite`` is not enough, because it treats all ports of this host as the same site."""
+        public = urlsplit(self.config.client_url)
+        host = self.request.headers.get("host", "")
+        own = [f"{public.scheme}://{public.netloc}", f"{public.scheme}://{host}", f"https://{host}"]
+        if self.config.public_url:
+            site = urlsplit(self.site_url)
+            own.append(f"{site.scheme}://{site.netloc}")
+        origin = self.request.headers.get("origin", "").lower()
+        return origin in (each.lower() for each in own)
+
+    @property
     def signed_in(self) -> bool:
         """Whether the viewer is signed in, which is always true in an open cluster."""
         return self.who is not ANONYMOUS
@@ -236,14 +250,19 @@ class PageRequest:
             len(rows) > page * PAGE_ROWS,
         )
 
-    async def form(self) -> Mapping[str, str]:
+    async def form(
+        self, bytes_max: int = FORM_BYTES_MAX, fields_max: int = FIELDS_MAX
+    ) -> Mapping[str, str]:
         """Returns the fields of a POST. The authorizer has already checked its origin.
         Raises ``Problem``."""
         body = await read_body(
-            self.request, bytes_max=FORM_BYTES_MAX, timeout_s=self.config.body_timeout_s
+            self.request, bytes_max=bytes_max, timeout_s=self.config.body_timeout_s
         )
+        parse = partial(parse_qsl, keep_blank_values=True, max_num_fields=fields_max)
         try:
-            return dict(parse_qsl(body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))
+            text = body.decode()
+            is_small = len(body) <= FORM_BYTES_MAX
+            return dict(parse(text) if is_small else await asyncio.to_thread(parse, text))
         except ValueError:
             raise problem(
                 "invalid-request", "The form data is invalid. Reload the page and try again."

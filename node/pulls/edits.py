@@ -7,18 +7,21 @@ import msgspec
 from msgspec.structs import replace
 
 from node.ports.errors import EditRefused
-from node.pulls.errors import PullAbsent
+from node.pulls.errors import AlreadyWritten, PullAbsent
 from node.pulls.records import (
     BODY_LENGTH_MAX,
     COMMENTS_BYTES_MAX,
     COMMENTS_MAX,
     IDS_PER_REQUEST,
+    RECEIPTS_MAX,
     REVIEWS_MAX,
     TITLE_LENGTH_MAX,
     VERDICTS_RESERVED,
     Comment,
     CommentEntry,
     Pull,
+    Receipt,
+    Resolution,
     Review,
 )
 
@@ -72,6 +75,17 @@ class Edited:
         reviews = (review if each.id == review.id else each for each in self.pull.reviews)
         self.change(reviews=tuple(reviews))
 
+    def set_resolution(self, thread: int, resolution: Resolution | None) -> None:
+        others = tuple(each for each in self.pull.resolutions if each.thread != thread)
+        self.change(resolutions=(*others, resolution) if resolution else others)
+
+    def add_receipt(self, key: str, before: Pull | None) -> Receipt:
+        last_id = before.last_id if before else 0
+        first_new = last_id + 1 if self.pull.last_id > last_id else 0
+        receipt = Receipt(key, self.pull.number * IDS_PER_REQUEST + first_new)
+        self.change(receipts=(*self.pull.receipts, receipt)[-RECEIPTS_MAX:])
+        return receipt
+
 
 def with_base(pull: Pull, base: str) -> Pull:
     """What the former base has brought into the branch is now a part of the change. So whoever had
@@ -107,6 +121,13 @@ def checked_title(title: str) -> str:
 def check_body(body: str | None) -> None:
     if len(body or "") > BODY_LENGTH_MAX:
         raise EditRefused(f"a text can have {BODY_LENGTH_MAX:,} characters", invalid("body"))
+
+
+def check_unwritten(pull: Pull, key: str | None) -> None:
+    """Raises ``AlreadyWritten``."""
+    for receipt in pull.receipts:
+        if receipt.key == key:
+            raise AlreadyWritten(receipt)
 
 
 def check_open(pull: Pull, action: str) -> None:

@@ -2,6 +2,7 @@
 Invalid input raises ``EditRefused``, and a missing right ``AccessRefused``."""
 
 from node.ports.errors import NodeError
+from node.pulls.records import Receipt
 
 
 class PullAbsent(NodeError):
@@ -14,3 +15,11 @@ class NotMergeable(NodeError):
 
 class HeadMoved(NodeError):
     """The request's branch is not at the commit that the caller has named."""
+
+
+class AlreadyWritten(NodeError):
+    """An earlier write with the caller's key has happened. Only a caller with a key gets this."""
+
+    def __init__(self, receipt: Receipt) -> None:
+        super().__init__(f"this was already written to #{receipt.number}")
+        self.receipt = receipt

@@ -24,6 +24,8 @@ VERDICTS_RESERVED = 100
 REVIEWERS_MAX = 15
 IDS_PER_REQUEST = 10**6
 """The ID of a review or a comment begins with its request's number, so it needs no index."""
+RECEIPTS_MAX = 100
+"""How many of its latest writes with a key a request remembers."""
 
 State = Literal["open", "closed", "merged"]
 Verdict = Literal["approved", "changes_requested", "commented"]
@@ -87,6 +89,32 @@ class Comment(_Record, frozen=True):
     """The review with which a line's comment was sent."""
     reply_to: int | None = None
     anchor: Anchor | None = None
+
+    @property
+    def thread(self) -> int:
+        """The ID of the thread's first comment, which may have been deleted."""
+        return self.reply_to or self.id
+
+
+class Resolution(_Record, frozen=True):
+    """Who has last resolved or reopened a thread."""
+
+    thread: int
+    is_resolved: bool
+    by: str
+    at_ms: int
+
+
+class Receipt(Struct, frozen=True, array_like=True):
+    """Shows that the write with this key has happened, so that no node repeats it."""
+
+    key: str
+    id: int
+    """The first review or comment that the write has made. Otherwise it names only the request."""
+
+    @property
+    def number(self) -> int:
+        return number_of_id(self.id)
 
 
 class CommentEntry(Struct, frozen=True, array_like=True):
@@ -153,6 +181,8 @@ class Pull(_Record, frozen=True):
     """The accounts from which a review is requested."""
     reviews: tuple[Review, ...] = ()
     comments: tuple[CommentEntry, ...] = ()
+    resolutions: tuple[Resolution, ...] = ()
+    receipts: tuple[Receipt, ...] = ()
     last_id: int = 0
     """How many IDs the request has given to reviews and comments."""
     size: Size = Size()
@@ -170,6 +200,9 @@ class Pull(_Record, frozen=True):
     @property
     def base_ref(self) -> RefName:
         return branch_ref(self.base)
+
+    def resolution(self, thread: int) -> Resolution | None:
+        return next((each for each in self.resolutions if each.thread == thread), None)
 
 
 class Summary(Struct, frozen=True, array_like=True, gc=False):

@@ -86,7 +86,7 @@ class Merges:
             register = attempt.register
             # An approver who was disabled through another node must not count.
             await self._access.require_fresh()
-            stored = await self._reader.get(register, number)
+            stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
             landing = None
             if self._reader.has_branches(register, pull):
@@ -163,7 +163,7 @@ class Merges:
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
-            stored = await self._reader.get(register, number)
+            stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
             check_open(pull, "its branch cannot be updated")
             if not self._reader.has_branches(register, pull):

@@ -17,6 +17,7 @@ from node.pulls.edits import (
     Edited,
     check_body,
     check_open,
+    check_unwritten,
     checked_title,
     custom,
     invalid,
@@ -26,9 +27,12 @@ from node.pulls.edits import (
 from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
 from node.service.access.authorizer import Access
 from node.service.pulls.pushers import Pushers
-from node.service.pulls.reads import PullReader, tip_of
+from node.service.pulls.reads import PullReader, Selection, tip_of
 from node.service.pulls.store import COUNTER_REF, Stored, open_ref
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
+
+SEARCHED_MAX = 10
+"""How many of a branch's latest requests are searched for the key of a new one."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,6 +76,7 @@ class Requests:
             if not self._access.open and not people.is_account(self._access.state, attempt.who):
                 reason = "only an account can open a pull request: give the bot an account"
                 raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+            await self._check_unopened(attempt, proposal.head)
             counter = await self._reader.store.counter(register)
             if counter.last >= NUMBER_MAX:
                 raise EditRefused(f"a request's number can be at most {NUMBER_MAX:,}")
@@ -98,10 +103,19 @@ class Requests:
 
         return await self._writer.run(caller, Right.WRITE, COUNTER_REF, once)
 
+    async def _check_unopened(self, attempt: Attempt, head: str) -> None:
+        """The request that this key has opened may be closed by now."""
+        if not attempt.key:
+            return
+        wanted = Selection("all", head=head)
+        latest = await self._reader.select(attempt.register, wanted, slice(SEARCHED_MAX))
+        for pull in latest.pulls:
+            check_unwritten(pull, attempt.key)
+
     async def edit(self, caller: Caller, number: int, changes: Changes) -> Written[Edited]:
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
-            stored = await self._reader.get(register, number)
+            stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
             edited = Edited(_with_fields(pull, changes))
             if edited.pull == pull:

@@ -13,7 +13,16 @@ from node.pulls import people
 from node.pulls.commits import Diff, Place
 from node.pulls.edits import Edited, check_body, check_open, custom, invalid, review_of
 from node.pulls.errors import PullAbsent
-from node.pulls.records import Anchor, Comment, Dismissal, Pull, Review, Verdict, number_of_id
+from node.pulls.records import (
+    Anchor,
+    Comment,
+    Dismissal,
+    Pull,
+    Resolution,
+    Review,
+    Verdict,
+    number_of_id,
+)
 from node.service.access.authorizer import Access
 from node.service.pulls.store import PullStore, Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
@@ -28,6 +37,8 @@ Kind = Literal["conversation", "line"]
 class LineComment(NamedTuple):
     place: Place
     body: str
+    seen: Diff | None = None
+    """The diff that ``place`` refers to, if it is not the review's."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +48,10 @@ class NewReview:
     head: Oid | None = None
     """The commit that was read. The default is the present head."""
     comments: Sequence[LineComment] = ()
+    fork: str | None = None
+    """The commit that ``head`` was compared with. The default is the present merge base."""
+    base: str | None = None
+    """The base branch that was shown. An approval is refused if the request has another."""
 
 
 class Reviewed(NamedTuple):
@@ -73,7 +88,12 @@ class Reviews:
             access = self._access.state
             if is_verdict:
                 self._check_verdict(attempt, pull)
-            diff = await self._diff(caller, attempt, pull, new.head)
+            if new.verdict == "approved" and new.base not in (None, pull.base):
+                raise EditRefused(
+                    f"the base was changed to {pull.base} after you had opened the page: "
+                    "read the diff again"
+                )
+            diff = await _diff(caller, attempt, pull, new.head, new.fork)
             review = Review(
                 id=edited.new_id(),
                 author=attempt.login,
@@ -86,7 +106,7 @@ class Reviews:
             edited.add_review(review)
             if new.body.strip():
                 edited.put(_comment(attempt, review.id, new.body, kind="review"))
-            anchors = await _anchors(caller, attempt, diff, [each.place for each in new.comments])
+            anchors = await _anchors(caller, attempt, diff, new.comments)
             for each, anchor in zip(new.comments, anchors, strict=True):
                 comment = _comment(attempt, edited.new_id(), each.body, "line", anchor)
                 edited.put(replace(comment, review=review.id))
@@ -109,10 +129,6 @@ class Reviews:
         if not people.is_account(access, attempt.who):
             reason = "only an account can approve or request changes; others may comment"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
-
-    async def _diff(self, caller: Caller, attempt: Attempt, pull: Pull, head: Oid | None) -> Diff:
-        head = head or pull.head_oid
-        return Diff(await caller.commits.fork(attempt.register, pull.base_oid, head), head)
 
     async def dismiss(
         self, caller: Caller, number: int, identifier: int, reason: str
@@ -169,8 +185,8 @@ class Reviews:
         self, caller: Caller, number: int, head: Oid | None, new: LineComment
     ) -> Written[Commented]:
         async def change(attempt: Attempt, _: Stored, edited: Edited) -> Commented:
-            diff = await self._diff(caller, attempt, edited.pull, head)
-            (anchor,) = await _anchors(caller, attempt, diff, [new.place])
+            diff = await _diff(caller, attempt, edited.pull, head)
+            (anchor,) = await _anchors(caller, attempt, diff, [new])
             comment = _comment(attempt, edited.new_id(), new.body, "line", anchor)
             edited.put(comment)
             return Commented(edited.pull, comment)
@@ -183,11 +199,34 @@ class Reviews:
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
             earlier = await self._find(attempt, stored, to, "line")
             comment = _comment(attempt, edited.new_id(), body, "line", earlier.anchor)
-            comment = replace(comment, reply_to=earlier.reply_to or earlier.id)
+            comment = replace(comment, reply_to=earlier.thread)
             edited.put(comment)
             return Commented(edited.pull, comment)
 
         return await self._writer.edit(caller, Right.READ, number, change)
+
+    async def resolve(self, caller: Caller, identifier: int, is_resolved: bool) -> Written[Edited]:
+        """Resolves or reopens the thread that has this comment. That changes no verdict."""
+
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Edited:
+            thread = (await self._find(attempt, stored, identifier, "line")).thread
+            first = await self._store.comments(attempt.register, stored, [thread])
+            self._require_resolver(attempt, [each.author for each in first])
+            before = edited.pull.resolution(thread)
+            if is_resolved != (before is not None and before.is_resolved):
+                resolution = Resolution(thread, is_resolved, attempt.login, attempt.now_ms)
+                edited.set_resolution(thread, resolution)
+            return edited
+
+        return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
+
+    def _require_resolver(self, attempt: Attempt, starters: Sequence[str]) -> None:
+        access = self._access.state
+        if self._access.open or people.is_among(access, attempt.login, starters):
+            return
+        if right_of(access, attempt.who, attempt.register.repository) < Right.WRITE:
+            reason = "only a writer, or whoever began the thread, can resolve or reopen it"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
 
     async def edit_comment(
         self, caller: Caller, identifier: int, kind: Kind, body: str
@@ -209,6 +248,11 @@ class Reviews:
             comment = await self._find(attempt, stored, identifier, kind)
             self._require_author(attempt, comment.author, or_admin=True)
             edited.remove(identifier)
+            if edited.pull.resolution(comment.thread):
+                ids = {each.id for each in edited.pull.comments if each.kind == "line"}
+                left = await self._store.comments(attempt.register, stored, ids)
+                if all(each.thread != comment.thread for each in left):
+                    edited.set_resolution(comment.thread, None)
 
         return await self._writer.edit(caller, Right.READ, number_of_id(identifier), change)
 
@@ -228,14 +272,29 @@ class Reviews:
         raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
 
 
+async def _diff(
+    caller: Caller, attempt: Attempt, pull: Pull, head: Oid | None, fork: str | None = None
+) -> Diff:
+    head = head or pull.head_oid
+    if not fork:
+        return Diff(await caller.commits.fork(attempt.register, pull.base_oid, head), head)
+    if await caller.commits.fork(attempt.register, Oid(fork), head) != fork:
+        raise EditRefused(f"{fork} is not an ancestor of {head}", invalid("commit_id"))
+    return Diff(fork, head)
+
+
 async def _anchors(
-    caller: Caller, attempt: Attempt, diff: Diff, places: Sequence[Place]
-) -> Sequence[Anchor]:
-    if not places:
-        return ()
-    if not diff.fork:
-        raise EditRefused("the commit has no history in common with the base", invalid("commit_id"))
-    return await caller.commits.anchor(attempt.register, diff, places)
+    caller: Caller, attempt: Attempt, default: Diff, comments: Sequence[LineComment]
+) -> list[Anchor]:
+    diffs = [each.seen or default for each in comments]
+    found = {}
+    for diff in dict.fromkeys(diffs):
+        if not diff.fork:
+            reason = "the commit has no history in common with the base"
+            raise EditRefused(reason, invalid("commit_id"))
+        places = [each.place for each in comments if (each.seen or default) == diff]
+        found[diff] = iter(await caller.commits.anchor(attempt.register, diff, places))
+    return [next(found[diff]) for diff in diffs]
 
 
 def _comment(

@@ -2,6 +2,9 @@
 
 Each attempt reads the repository with a majority, decides, and moves the hidden refs by
 compare-and-set. If another node has moved one of them first, the write is decided again.
+
+A write may have a key, which is stored in the record that it changes. Two writes with one key move
+the same ref, so one of them is decided again and finds the key, whichever nodes they reach.
 """
 
 import asyncio
@@ -22,9 +25,9 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.pulls.commits import Commits
-from node.pulls.edits import Edited
+from node.pulls.edits import Edited, check_unwritten
 from node.pulls.people import login_of
-from node.pulls.records import Counter
+from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
@@ -51,6 +54,8 @@ class Caller:
     commits: Commits
     take_txn: Callable[[], TxnId | None] = lambda: None
     """Returns ``PushRequest.txn``, which only the first push may use."""
+    key: str | None = None
+    """If an earlier write to the request had this key, ``AlreadyWritten`` is raised."""
 
 
 @dataclass(slots=True)
@@ -60,6 +65,9 @@ class Attempt:
     register: Register
     who: Who
     now_ms: int
+    key: str | None = None
+    receipt: Receipt | None = None
+    """It is set as the attempt proceeds, if there is a key."""
 
     @property
     def login(self) -> str:
@@ -72,6 +80,8 @@ class Written(NamedTuple, Generic[Value]):
     """The repository just before the write."""
     outcome: Outcome | None
     """It is ``None`` if there was nothing to write, and is never REJECTED."""
+    receipt: Receipt | None = None
+    """Only a caller with a key gets one."""
 
 
 Try = Callable[[Attempt], Awaitable[Written[Value] | None]]
@@ -127,9 +137,10 @@ class PullWriter:
                 if reason := why_incomplete(register):
                     raise RepositoryIncomplete(reason)
                 who = await self.admit(caller, right)
-                written = await once(Attempt(register, who, clock.bounds().best_ms))
+                attempt = Attempt(register, who, clock.bounds().best_ms, caller.key)
+                written = await once(attempt)
                 if written:
-                    return written
+                    return written._replace(receipt=attempt.receipt)
                 await asyncio.sleep(random.uniform(0, pause_s))
                 pause_s = min(2 * pause_s, PAUSE_S_MAX)
         raise Busy(
@@ -150,6 +161,14 @@ class PullWriter:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who
 
+    async def read(self, attempt: Attempt, number: int) -> Stored:
+        """Returns the record that the attempt is to change. Raises ``AlreadyWritten`` too."""
+        stored = await self._reader.get(attempt.register, number)
+        if attempt.key:
+            check_unwritten(stored.pull, attempt.key)
+            attempt.receipt = Receipt(attempt.key, number * IDS_PER_REQUEST)
+        return stored
+
     async def edit(
         self,
         caller: Caller,
@@ -160,7 +179,7 @@ class PullWriter:
         """Changes one record. ``change`` gets it with its present tips and pushers."""
 
         async def once(attempt: Attempt) -> Written[Value] | None:
-            stored = await self._reader.get(attempt.register, number)
+            stored = await self.read(attempt, number)
             pull = await self._reader.with_pushers(attempt.register, stored.pull)
             edited = Edited(pull)
             value = await change(attempt, stored, edited)
@@ -203,6 +222,8 @@ class PullWriter:
     ) -> Prepared:
         if edited:
             edited.change(updated_ms=max(attempt.now_ms, edited.pull.updated_ms + 1))
+        if edited and attempt.key:
+            attempt.receipt = edited.add_receipt(attempt.key, before.pull if before else None)
         store = self._reader.store
         return await store.prepare(attempt.register, attempt.now_ms, before, edited, counter)
 
