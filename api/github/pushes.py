@@ -30,7 +30,8 @@ A write that loses a race with another node is rebuilt after a random pause."""
 HOOK_OUTPUT_MAX = 300
 CHUNK_BYTES = 256 * 1024
 NOTES_HEADER = "X-Gitquorum-Notes"
-"""Says what a change has meant for a wiki, because GitHub's answers have no field for that."""
+"""Says what a change has meant for a wiki or a rule, because GitHub's answers have no field for
+that."""
 
 UNKNOWN = ProblemType(
     "outcome-unknown", 504, "Outcome unknown", "The write may have happened: see transaction_url."

@@ -13,10 +13,11 @@ Signatures and a linear history cannot be enforced, so they are refused.
 
 from dataclasses import replace
 
-from msgspec import UNSET, Struct, UnsetType, structs
+from msgspec import Struct, structs
 from starlette.responses import Response
 
 from api.github import refs
+from api.github.pushes import NOTES_HEADER
 from api.github.request import ApiRequest
 from api.github.settings import fixed, people, records, reviews, status_checks
 from api.github.settings.people import People
@@ -47,6 +48,10 @@ _UNREVIEWED: Json = {
     "skip_review": (),
     "github_flags": (),
 }
+_APPROVALS_KEPT = (
+    "The rule still requires pull requests. To stop that, "
+    "send DELETE to its required_pull_request_reviews"
+)
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -56,8 +61,9 @@ class _Contexts(Struct):
 
 class _Rule(Struct):
     required_status_checks: StatusChecks | None = None
-    required_pull_request_reviews: Reviews | UnsetType | None = UNSET
-    """Null removes the approvals, as on GitHub. A client that omits the field keeps them."""
+    required_pull_request_reviews: Reviews | None = None
+    """Unlike on GitHub, null keeps the approvals. A script written for 0.8.0 could send nothing
+    else, so null is no wish to remove them. Terraform removes them with a DELETE."""
     enforce_admins: bool | None = None
     restrictions: People | None = None
     allow_force_pushes: bool | None = None
@@ -113,12 +119,12 @@ async def update(req: ApiRequest) -> Json:
         }
         fields["terraform"] = status_checks.argument_of(req, checks)
         del fields["reporters"]  # this API cannot name them, so it must not reset them
-    if asked.required_pull_request_reviews is None:
-        fields |= _UNREVIEWED
-    elif asked.required_pull_request_reviews is not UNSET:
+    if asked.required_pull_request_reviews is not None:
         fields |= await reviews.fields_of(req, asked.required_pull_request_reviews, reviews.INITIAL)
     before = _own_rule(req) or Protection()
     await records.edit(req, {"protect": {_ref(req): fields}})
+    if asked.required_pull_request_reviews is None and before.approvals is not None:
+        req.headers[NOTES_HEADER] = _APPROVALS_KEPT
     return _shown(req, structs.replace(before, **fields))
 
 

@@ -275,6 +275,12 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
         "github_flags": ["dismiss_stale_reviews"],
     }
     assert rule_of(apply(changed=True)) == rule_of(second)
+
+    # Approvals that the configuration lacks are removed only after a plan has shown that.
+    nodes.cli("repo", "protect", "acme/web", "main", "--approvals", "1")
+    planned = tofu("plan", "-detailed-exitcode", code=2, changed=True)
+    assert "- required_pull_request_reviews {" in planned
+    assert rule_of(apply(changed=True)) == rule_of(second)
     second = records()
 
     # A refused rule changes nothing, and the next plan still shows the rule as missing.

@@ -573,18 +573,22 @@ async def check_reviews(here, ada, bob):
     await bob("PUT", "contents/direct", file())
 
     await ada("DELETE", f"{RULE}/required_status_checks")
-    assert (await ada("PUT", RULE, {"restrictions": None})).json[REVIEWS] == shown
+    # A script that was written for 0.8.0 sends one of these, and knows nothing of approvals.
+    for body in ({"restrictions": None}, {"restrictions": None, REVIEWS: None}):
+        kept = await ada("PUT", RULE, body)
+        assert kept.json[REVIEWS] == shown
+        assert "still requires pull requests" in kept.headers["x-gitquorum-notes"]
     assert stored() == {
         "approvals": 0,
         "approvers": ("qa",),
         "skip_review": ("bob",),
         "github_flags": ("dismiss_stale_reviews",),
     }
-    for removal in (("DELETE", path), ("PUT", RULE, {REVIEWS: None})):
-        await ada("PUT", RULE, {REVIEWS: {"required_approving_review_count": 2}})
-        assert stored().keys() - {"approvers"} == {"approvals"}
-        await ada(*removal)
-        assert stored() == {}
+    await ada("PUT", RULE, {REVIEWS: {"required_approving_review_count": 2}})
+    assert stored() == {"approvals": 2, "approvers": ("qa",)}
+    await ada("DELETE", path)
+    assert stored() == {}
+    assert "x-gitquorum-notes" not in (await ada("PUT", RULE, {REVIEWS: None})).headers
 
 
 async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_path):
