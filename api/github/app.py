@@ -89,6 +89,7 @@ ROUTES = (
     Route("GET", _ONE + "/statuses/{rev:path}", FETCH, statuses.index),
     Route("GET", _ONE + "/commits/{rev:path}/statuses", FETCH, statuses.index),
     Route("GET", _ONE + "/commits/{rev:path}/status", FETCH, statuses.combined),
+    Route("GET", _ONE + "/commits/{rev:path}/check-runs", FETCH, statuses.check_runs),
     Route("GET", _ONE + "/releases", FETCH, releases.index),
     Route("POST", _ONE + "/releases", WRITE, releases.create),
     Route("GET", _ONE + "/releases/tags/{tag:path}", FETCH, releases.show),

@@ -279,7 +279,7 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
     if asked.generate_release_notes or asked.discussion_category_name:
         raise problem(
             "invalid-request",
-            "Cannot generate notes or discussions: gitquorum has no pull requests or discussions.",
+            "gitquorum cannot generate release notes or discussions: write the notes yourself.",
         )
 
     req.service.metadata.check_level()

@@ -97,6 +97,14 @@ async def combined(req: ApiRequest) -> Response:
     return req.answer(shown)
 
 
+async def check_runs(req: ApiRequest) -> Response:
+    """There never are any, because only GitHub's apps report them. Renovate warns of a 404."""
+    if _names_a_ref(req, "check-runs"):
+        return await contents.commit(req)
+    await _named_commit(req)
+    return req.answer({"total_count": 0, "check_runs": []})
+
+
 async def commit_of(req: ApiRequest, word: str) -> str:
     """Returns the full ID of the commit that a revision names, or an empty string."""
     rev = await req.revision(word)
@@ -133,12 +141,17 @@ def _names_a_ref(req: ApiRequest, last: str) -> bool:
 
 
 async def _statuses(req: ApiRequest) -> tuple[str, Sequence[Status]]:
+    commit = await _named_commit(req)
+    return commit, (await statuses.of_commits(req.service.metadata, req.register, [commit]))[commit]
+
+
+async def _named_commit(req: ApiRequest) -> str:
     word = req.parts["rev"]
     # A script with an unset variable must not take the default branch's result for its own.
     commit = word and await commit_of(req, word)
     if not commit:
         raise problem("content-absent", f"No commit found for SHA: {word}")
-    return commit, (await statuses.of_commits(req.service.metadata, req.register, [commit]))[commit]
+    return commit
 
 
 def _shown(req: ApiRequest, status: Status) -> Json:

@@ -223,3 +223,10 @@ async def labels(req: ApiRequest) -> Response:
     """There never are any."""
     await stored_pull(req)
     return req.answer([])
+
+
+async def refuse(feature: str, req: ApiRequest) -> Response:
+    """Clients would take a 404 for a request that is not visible yet, and try again."""
+    raise problem(
+        "invalid-request", f"Validation Failed: gitquorum has no {feature}, so none were added."
+    )

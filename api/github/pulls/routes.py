@@ -29,6 +29,11 @@ ROUTES = (
     ("POST", _PULL + "/requested_reviewers", WRITE, requests.add_reviewers),
     ("DELETE", _PULL + "/requested_reviewers", WRITE, requests.remove_reviewers),
     ("GET", _ISSUE + "/labels", FETCH, requests.labels),
+    *(
+        (method, _ISSUE + "/labels", WRITE, partial(requests.refuse, "labels"))
+        for method in ("POST", "PUT")
+    ),
+    ("POST", _ISSUE + "/assignees", WRITE, partial(requests.refuse, "assignees")),
     ("GET", _PULL + "/reviews", FETCH, reviews.index),
     ("POST", _PULL + "/reviews", _COMMENT, reviews.create),
     ("GET", _REVIEW, FETCH, reviews.show),

@@ -265,6 +265,8 @@ async def test_input_beyond_a_limit_or_a_level_is_refused_and_writes_nothing(tmp
             ("pulls", new | {"head": "stranger:second"}),
             ("pulls", new | {"head": "absent"}),
             ("pulls", new | {"labels": ["bug"]}),
+            (f"issues/{number}/labels", ["bug"]),
+            (f"issues/{number}/assignees", {"assignees": ["bob"]}),
             (f"issues/{number}/comments", {"body": "Second"}),
             (f"pulls/{number}/reviews", {"body": "Pending"}),
             (f"pulls/{number}/reviews", {"event": "APPROVE", "commit_id": "1" * 40}),

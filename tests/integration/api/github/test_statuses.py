@@ -48,6 +48,11 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         assert empty["total_count"] == 0
         assert empty["repository"]["full_name"] == WEB
         assert (await api.get("commits/fix/status"))["parents"][0]["sha"] == tip
+        assert await api.get("commits/fix/status/check-runs") == {
+            "total_count": 0,
+            "check_runs": [],
+        }
+        await api("GET", "commits/absent/check-runs", status=404)
 
         hostile = {"description": "<b>slow</b>", "target_url": 'https://ci.example/1"><b>'}
         for body, state in (

@@ -31,6 +31,8 @@ ROWS = (
     (READERS, "PUT", f"{PULL}/reviews/{{review}}"),
     *((READERS, method, COMMENTS) for method in ("PATCH", "DELETE")),
     (WRITERS, "POST", f"~/pulls {PULL}/requested_reviewers"),
+    (WRITERS, "POST", "~/issues/{number}/labels ~/issues/{number}/assignees"),
+    (WRITERS, "PUT", "~/issues/{number}/labels"),
     (WRITERS, "PATCH", PULL),
     (WRITERS, "PUT", f"{PULL}/merge {PULL}/update-branch"),
     (WRITERS, "DELETE", f"{PULL}/requested_reviewers"),
@@ -55,7 +57,7 @@ ROWS = (
             "~/branches/{ref} ~/tags ~/pulls"
         ),
     ),
-    (READERS, "GET", "~/commits ~/commits/{rev} ~/compare/{rev}"),
+    (READERS, "GET", "~/commits ~/commits/{rev} ~/commits/{rev}/check-runs ~/compare/{rev}"),
     (READERS, "GET", "~/git/blobs/{rev} ~/git/trees/{rev} ~/git/commits/{rev} ~/git/tags/{rev}"),
     (
         READERS,
