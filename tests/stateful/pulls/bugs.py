@@ -5,7 +5,7 @@ from msgspec.structs import replace
 from api.web.pull_commits import WorkerCommits
 from node.access import protect
 from node.pulls import people, requirements
-from node.service.pulls import merging, reads, requests
+from node.service.pulls import merging, reads, requests, writes
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 
 
@@ -142,6 +142,12 @@ _BUGS = (
         "merge",
         "Every method gives the same files.",
         Patch(WorkerCommits, "land", _lands_the_head),
+    ),
+    _bug(
+        "form-writes-twice",
+        "",
+        "A form that is sent twice writes once.",
+        replaced(writes, "check_unwritten", lambda *_: None),
     ),
 )
 BUGS = {bug.name: bug for bug in _BUGS}

@@ -5,6 +5,7 @@ import time
 
 from tests.stateful.pulls import steps
 from tests.stateful.pulls.commits import Commits
+from tests.stateful.pulls.forms import Forms
 from tests.stateful.pulls.model import GROUP
 from tests.stateful.pulls.scenario import Scenario
 from tests.support.pulls import team
@@ -33,6 +34,9 @@ SITUATIONS = (
     "main: kept",
     "main: moved with an exemption",
     "updated",
+    "form: sent again",
+    "thread: resolved",
+    "thread: reopened",
 )
 """What a long run must cover."""
 
@@ -46,9 +50,11 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
         root = await people.tip()
         await git.fetch(people.ada, root)
         scenario = Scenario(people, git, root, seed)
+        forms = Forms(scenario, seed)
         for number in range(1, count + 1):
             try:
                 await (_take_a_step(scenario, favored) if number > 1 else steps.begin(scenario))
+                await forms.take_a_step()
                 await scenario.check()
             except Exception as error:
                 error.add_note("\n".join(scenario.trace[-TRACE_SHOWN:]))
