@@ -47,6 +47,8 @@ class MergeWish:
     """If it is given, the branch must be at this commit."""
     title: str | None = None
     message: str | None = None
+    base: str | None = None
+    """If it is given, the request's base must have this name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -88,6 +90,7 @@ class Merges:
             await self._access.require_fresh()
             stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
+            _check_base(pull, wish.base)
             landing = None
             if self._reader.has_branches(register, pull):
                 _check_head(pull, wish.head)
@@ -158,14 +161,18 @@ class Merges:
             exempt=judgment.is_exempt,
         )
 
-    async def update_branch(self, caller: Caller, number: int, head: str | None) -> Written[Edited]:
-        """Merges the base into the request's branch. ``head`` is as in ``MergeWish``."""
+    async def update_branch(
+        self, caller: Caller, number: int, head: str | None, base: str | None = None
+    ) -> Written[Edited]:
+        """Merges the base into the request's branch.
+        ``head`` and ``base`` are as in ``MergeWish``."""
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
             stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
             check_open(pull, "its branch cannot be updated")
+            _check_base(pull, base)
             if not self._reader.has_branches(register, pull):
                 raise EditRefused(f"{pull.head} or {pull.base} was deleted")
             if head not in (None, pull.head_oid):
@@ -241,3 +248,8 @@ def _has_lost_a_race(outcome: Outcome) -> bool:
 def _check_head(pull: Pull, expected: str | None) -> None:
     if expected is not None and expected != pull.head_oid:
         raise HeadMoved("Head branch was modified. Review and try the merge again")
+
+
+def _check_base(pull: Pull, expected: str | None) -> None:
+    if expected not in (None, pull.base):
+        raise HeadMoved(f"The base was changed to {pull.base}. Review and try again")
