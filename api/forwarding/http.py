@@ -52,6 +52,9 @@ from node.protocol.model.ids import RepoId
 from node.service.routing import WATCH_S, Elsewhere, RoutedRequest
 
 KEPT_BYTES_MAX = 64 * 1024
+IDEMPOTENT = "gitquorum.idempotent"
+"""A handler sets this key of the scope if its request may be repeated, and then reads the body.
+The value replaces ``KEPT_BYTES_MAX``."""
 
 _HTTP = f"{PATH}http"
 _HOP_BY_HOP = frozenset(
@@ -114,13 +117,13 @@ class HttpForwarding:
         async def routed(scope: Scope, receive: Receive, send: Send) -> None:
             if scope["type"] != "http":
                 return await app(scope, receive, send)
-            body = _Body(receive)
+            body = _Body(scope, receive)
             retry = self._upstream.routing.retry()
             with Patience() as patience, scope.get("closes_body", nullcontext()):
                 # A probe is there to report an outage.
                 patience.exhausted = scope["path"] in PROBES
                 while await self._serve(app, scope, body, send, retry):
-                    body = _Body(body.replay())
+                    body = _Body(scope, body.replay())
 
         return routed
 
@@ -259,7 +262,8 @@ class _Body:
     """Keeps a copy of a small request body.
     The create and fork handlers read the body before the request is forwarded."""
 
-    def __init__(self, receive: Receive) -> None:
+    def __init__(self, scope: Scope, receive: Receive) -> None:
+        self._scope = scope
         self.kept = bytearray()
         self.ended = False
         self.lost = False
@@ -268,7 +272,7 @@ class _Body:
     async def receive(self) -> Message:
         message = await self.next()
         piece = message.get("body", b"")
-        self.lost |= len(self.kept) + len(piece) > KEPT_BYTES_MAX
+        self.lost |= len(self.kept) + len(piece) > self._scope.get(IDEMPOTENT, KEPT_BYTES_MAX)
         if not self.lost:
             self.kept += piece
             self.ended = not message.get("more_body")
@@ -442,7 +446,7 @@ class _Relay:
         fetches = self._scope["path"].endswith(".git/git-upload-pack")
         # With stand-ins, the handler would need the body again.
         explains = fetches and not to.stand_ins
-        if explains or self._scope["method"] in ("GET", "HEAD"):
+        if explains or IDEMPOTENT in self._scope or self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
         # Do not rerun the handler: after a deletion, it would answer 404.
         raise problem(

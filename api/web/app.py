@@ -15,7 +15,7 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 
 from api.addresses import REST_ROOTS
 from api.hosts import check_host
-from api.problems import problem
+from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.rest import public_keys
 from api.web import addresses, authorization, error_pages, go_import, pull_forms, sign_in, static
@@ -99,6 +99,10 @@ class Web:
             if not isinstance(error, Elsewhere):
                 return await pull_forms.not_sent(req, error) or error_pages.page(req, error)
             if not stream.has_begun:
+                try:
+                    await pull_forms.prepare_forwarding(req)
+                except Problem as unread:
+                    return error_pages.page(req, unread)
                 raise
             return error_pages.page(req, Busy("the repository has moved to another node"))
         await stream.stop()

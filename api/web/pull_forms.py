@@ -19,6 +19,7 @@ from typing import Any
 import msgspec
 from starlette.responses import Response
 
+from api.forwarding.http import IDEMPOTENT
 from api.git.exchange import take_txn
 from api.problems import Problem, problem, shortened
 from api.server.middleware import noted
@@ -65,13 +66,13 @@ class PullForm:
             written = await write(Caller(req.name, req.by, WorkerCommits(req), txn, self._key()))
         except AlreadyWritten as earlier:
             return earlier.receipt
-        check(req, written.outcome, "Send it again: it is written only once.")
+        check(req, written.outcome, "Send it again.")
         assert written.receipt is not None
         return written.receipt
 
     def _key(self) -> str:
         if "key" not in self.fields:
-            raise _invalid()
+            raise invalid()
         # The page that gives a form back leaves out its empty texts.
         filled = sorted(each for each in self.fields.items() if each[1] and each[0] != "draft")
         named = (login_of(self.req.who), _place(self.req), self.writes, filled)
@@ -89,7 +90,7 @@ async def submit(
     every text. Without it, and after any other failure, ``not_sent`` does that."""
     form = PullForm(req, await _fields(req))
     if form.get("do") not in changes:
-        raise _invalid()
+        raise invalid()
     try:
         answer = await _run(changes[form.get("do")], form)
     except NotDone as why:
@@ -119,10 +120,21 @@ async def _run(change: Change, form: PullForm) -> Page | Response:
         raise NotDone(message, noted(cause, form.req.request.scope).kind.status) from error
 
 
+async def prepare_forwarding(req: PageRequest) -> None:
+    """Keeps a form that another node is to write, in case that node dies before it answers."""
+    if _is_own_form(req):
+        req.request.scope[IDEMPOTENT] = FORM_BYTES_MAX
+        await _fields(req)
+
+
+def _is_own_form(req: PageRequest) -> bool:
+    """Another site's form is not given back, because one click would then send it from here."""
+    return req.request.method == "POST" and bool(_place(req)) and req.is_same_origin
+
+
 async def not_sent(req: PageRequest, error: Exception) -> Page | None:
-    """Returns the page that gives a failed form back, or ``None`` if this is no such form.
-    Another site's form is not given back, because one click would then send it from here."""
-    if req.request.method != "POST" or not _place(req) or not req.is_same_origin:
+    """Returns the page that gives a failed form back, or ``None`` if this is no such form."""
+    if not _is_own_form(req):
         return None
     try:
         fields = await _fields(req)
@@ -133,7 +145,7 @@ async def not_sent(req: PageRequest, error: Exception) -> Page | None:
     render = partial(
         req.page,
         "not_sent.html",
-        "Outcome unknown" if why.unknown else "Not saved",
+        "Not saved" if 400 <= why.status < 500 else "Perhaps not saved",
         status=why.status,
         typed=SubmittedForm(fields, why),
         texts=texts,
@@ -165,7 +177,7 @@ async def _fields(req: PageRequest) -> Fields:
         }
     fields: Fields | None = scope[_FIELDS]
     if fields is None:
-        raise _invalid()
+        raise invalid()
     return fields
 
 
@@ -185,5 +197,5 @@ def _page_of(req: PageRequest) -> str:
     return found[0] if found else req.here
 
 
-def _invalid() -> Problem:
+def invalid() -> Problem:
     return problem("invalid-request", "The form data is invalid. Reload the page and try again.")
