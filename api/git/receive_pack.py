@@ -16,6 +16,7 @@ from api.git.budget import Budget, Share
 from api.git.exchange import GitExchange
 from api.git.pkt import FLUSH_PKT, TooManyBytes, pkt
 from api.git.problems import FAILURES
+from api.git.pull_hints import hints
 from api.git.push_parser import BadPushRequest, CommandList, PushRequestParser
 from api.git.report_status import LimitExceeded, remark, report, unknown_notice
 from api.git.side_band import RESULT, SideBand
@@ -140,7 +141,10 @@ async def answer_push(
     band = SideBand(exchange, enabled=request.side_band, quiet=request.quiet)
     pack = _pack(exchange, request, head, pieces, band)
     outcome, written_as = await _push(exchange, service, name, by, request, pack=pack, band=band)
-    await _answer(exchange, name, request, band, outcome, written_as)
+    hint = ""
+    if config.pages and request.side_band and isinstance(outcome, Outcome):
+        hint = await hints(service, name, by, request.commands, outcome, exchange.site_url)
+    await _answer(exchange, name, request, band, outcome, written_as, hint)
 
 
 async def _answer(
@@ -150,6 +154,7 @@ async def _answer(
     band: SideBand,
     outcome: Outcome | NodeError,
     written_as: Mapping[str, str | None],
+    hint: str = "",
 ) -> None:
     _note(exchange.log_entry, outcome)
     if not exchange.body.ended:
@@ -176,6 +181,7 @@ async def _answer(
         _renamed(outcome, written_as),
         exchange.warning,
         exchange.moved,
+        hint,
     )
     remarks = "\n".join(filter(None, lines))
     await band.finish(said if request.wants_report else b"", remarks)

@@ -9,6 +9,7 @@ from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
 from api.site import base_url
+from api.web import pull_links
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import (
     Rev,
@@ -103,17 +104,21 @@ async def commit(req: PageRequest) -> Page:
     rev = rev_of(req.register, req.parts["rev"])
     tag_oid = tag_object(req.register, rev)
     version = req.register.position.version
-    options = _diff_options(req)
-    return await _streamed(req, "log", "commit", rev, tag_oid=tag_oid, version=version, **options)
+    options = diff_options(req)
+    if req.service.pulls.advice.has_closed(req.register):
+        options["base_oid"] = rev_of(req.register, "HEAD").oid or rev.oid
+    page = await _streamed(req, "log", "commit", rev, tag_oid=tag_oid, version=version, **options)
+    return await pull_links.of_commit(req, page)
 
 
 async def compare(req: PageRequest) -> Page:
     base = rev_of(req.register, req.parts["base"] or "HEAD")
     rev = rev_of(req.register, req.parts["rev"] or "HEAD")
-    options = _diff_options(req)
-    return await _streamed(
+    options = diff_options(req)
+    page = await _streamed(
         req, "refs", "compare", rev, base=base.word, base_oid=base.oid, **options
     )
+    return await pull_links.of_comparison(req, page, base, rev)
 
 
 async def refs(req: PageRequest) -> Page:
@@ -121,7 +126,8 @@ async def refs(req: PageRequest) -> Page:
     page = req.number("page", 1, PAGES_MAX)
     version = req.register.position.version
     query = _search_text(req)
-    return await _streamed(req, "refs", "refs", rev, version=version, page=page, query=query)
+    listed = await _streamed(req, "refs", "refs", rev, version=version, page=page, query=query)
+    return await pull_links.of_branches(req, listed)
 
 
 async def run_page(
@@ -182,7 +188,7 @@ def _search_text(req: PageRequest) -> str:
     return query if fits(query.replace("\\", "")) else ""
 
 
-def _diff_options(req: PageRequest) -> dict[str, Any]:
+def diff_options(req: PageRequest) -> dict[str, Any]:
     return {
         "ignore_spaces": req.query("w") == "1",
         "file": req.number("file", 0, PAGES_MAX),

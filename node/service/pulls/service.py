@@ -8,6 +8,7 @@ from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
+from node.service.pulls.advice import Advice
 from node.service.pulls.merging import Merges
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader
@@ -25,6 +26,7 @@ from node.service.write.quotas import QuotaService
 @dataclass(frozen=True, slots=True)
 class PullService:
     reader: PullReader
+    advice: Advice
     requests: Requests
     reviews: Reviews
     merges: Merges
@@ -49,6 +51,7 @@ def pull_service(
     writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
     return PullService(
         reader=reader,
+        advice=Advice(storage.journal, reader, access),
         requests=Requests(reader, writer, pushers, access),
         reviews=Reviews(store, writer, access),
         merges=Merges(reader, writer, pushes, statuses, access),

@@ -1,14 +1,13 @@
 """The pages for a list of commits, a single commit, and a comparison of two branches."""
 
 import re
-import shlex
 from functools import partial
 
 from node.workers.charsets import decode, visible
 from node.workers.comparison import Comparison
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch, is_plain
 from node.workers.html import diffs, files
-from node.workers.html.containing import refs_containing
+from node.workers.html.containing import nearest_descendants, refs_containing
 from node.workers.html.file_history import History, history_of
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
@@ -77,7 +76,8 @@ def one(git: Git, job: PageJob) -> PageResult:
 
 def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
     """Shows a commit, comparing a merge with its first parent.
-    If the heading truncates the subject, the body repeats it."""
+    If the heading truncates the subject, the body repeats it. If the job has a ``base_oid``, the
+    page names the commits that lead there, among which a pull request may have landed."""
     (commit,) = git.commits("-n1", oid)
     part = "%B" if len(commit.subject) >= LONG_SUBJECT else "%b"
     body, whole = git.limited_output(
@@ -98,13 +98,22 @@ def _commit(git: Git, job: PageJob, oid: str) -> PageResult:
         diff=diff,
         new=commit.oid,
     )
-    git.budget.preview = lambda: PageResult(title, rendered(having=None), commit=commit.oid)
+    git.budget.preview = lambda: PageResult(
+        title, rendered(having=None, line=()), commit=commit.oid
+    )
     try:
         having = refs_containing(git, commit.oid, git.budget.for_walk(CONTAINS_S))
     except TooMuch:
         having = None
+    line = [commit.oid] if job.base_oid else []
     hurried = diff.hurried or having is None
-    return PageResult(title, rendered(having=having), commit=commit.oid, hurried=hurried)
+    try:
+        if job.base_oid:
+            for_s = git.budget.for_walk(CONTAINS_S)
+            line += nearest_descendants(git, commit.oid, job.base_oid, for_s)
+    except TooMuch:
+        hurried = True
+    return PageResult(title, rendered(having=having, line=line), commit=commit.oid, hurried=hurried)
 
 
 def compare(git: Git, job: PageJob) -> PageResult:
@@ -123,12 +132,6 @@ def compare(git: Git, job: PageJob) -> PageResult:
             raise
         diff = None
 
-    merge_commands = (
-        ("git", "switch", job.base.removeprefix("refs/heads/")),
-        ("git", "pull", "--no-rebase", "origin", job.rev),
-        ("git", "push"),
-    )
-    merge = "\n".join(shlex.join(command) for command in merge_commands)
     html = render(
         "compare.html",
         job,
@@ -139,7 +142,6 @@ def compare(git: Git, job: PageJob) -> PageResult:
         commits=commits,
         diff=diff,
         new=topic,
-        merge=merge,
     )
     return PageResult(
         title,

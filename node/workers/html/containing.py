@@ -5,6 +5,7 @@ from node.workers.git import Git, TooMuch
 from node.workers.html.refs import link_names
 
 BRANCHES_MAX = 5
+DESCENDANTS_MAX = 256
 
 
 def refs_containing(git: Git, oid: str, for_s: float) -> list[str]:
@@ -30,3 +31,17 @@ def refs_containing(git: Git, oid: str, for_s: float) -> list[str]:
     # Unlike for-each-ref, this command needs one walk for all tags.
     tags = listed("tag", "--list")
     return list(link_names(git, branches[:BRANCHES_MAX] + tags[:1]).values())
+
+
+def nearest_descendants(git: Git, oid: str, tip: str, for_s: float) -> list[str]:
+    """Returns the first commits on the paths from ``oid`` to ``tip``, each after its parents.
+    Raises ``TooMuch`` after ``for_s``."""
+    bytes_max = DESCENDANTS_MAX * (len(oid) + 1)
+    output, complete = git.limited_output(
+        *("rev-list", "--ancestry-path", "--topo-order", "--reverse", tip, f"^{oid}"),
+        for_s=for_s,
+        bytes_max=bytes_max,
+    )
+    if not complete and len(output) < bytes_max:
+        raise TooMuch
+    return text_of(output).split("\n")[:-1]

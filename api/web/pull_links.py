@@ -1,0 +1,114 @@
+"""Leads from branches, comparisons and commits to pull requests. Workers cache their pages for all
+viewers, so they leave placeholders that this module fills in.
+
+<!--branch NAME-->      the branch's open requests, or a link that opens one
+<!--merge HOW-->        how to merge a comparison, as far as the rules let the viewer
+<!--landed OID…-->      the requests that have merged a commit. Its nearest descendants follow
+"""
+
+import re
+import shlex
+from contextlib import suppress
+from urllib.parse import unquote
+
+from api.web.page_request import Page, PageRequest
+from api.web.revisions import Rev
+from node.access.rules import Right
+from node.ports.errors import NodeError
+from node.protocol.model.ids import RefName
+from node.pulls.records import Summary
+from node.service.pulls.reads import tip_of
+from node.workers.revisions import resolve
+
+_BRANCH = re.compile(rb"<!--branch (\S+?)-->")
+_MERGE = re.compile(rb"<!--merge (\S+?)-->")
+_LANDED = re.compile(rb"<!--landed ([0-9a-f ]+)-->")
+_HEADS = "refs/heads/"
+
+
+async def of_branches(req: PageRequest, page: Page) -> Page:
+    opened = await _open_by_head(req)
+    may_open = _may_open(req)
+    default = tip_of(req.register, req.register.head.removeprefix(_HEADS))
+
+    def rendered(found: re.Match[bytes]) -> bytes:
+        branch = unquote(found[1].decode())
+        is_offered = may_open and default not in (None, tip_of(req.register, branch))
+        pulls = opened.get(branch, [])
+        return req.render("branch_pulls.html", branch=branch, pulls=pulls, is_offered=is_offered)
+
+    page.html = _BRANCH.sub(rendered, page.html)
+    return page
+
+
+async def of_comparison(req: PageRequest, page: Page, base: Rev, rev: Rev) -> Page:
+    found = _MERGE.search(page.html)
+    if not found:
+        return page
+    into = _branch_of(req, base)
+    head = _branch_of(req, rev)
+    pulls = [each for each in (await _open_by_head(req)).get(head, []) if each.base == into]
+    commands = (
+        ("git", "switch", base.word.removeprefix(_HEADS)),
+        ("git", "pull", "--no-rebase", "origin", rev.word),
+        ("git", "push"),
+    )
+    html = req.render(
+        "comparison_pulls.html",
+        head=head,
+        into=into,
+        pulls=pulls,
+        is_offered=head and into and _may_open(req),
+        obstacle=into and _obstacle(req, into, is_fast_forward=found[1] == b"fast-forward"),
+        command="\n".join(map(shlex.join, commands)),
+    )
+    page.html = page.html[: found.start()] + html + page.html[found.end() :]
+    return page
+
+
+def _obstacle(req: PageRequest, base: str, *, is_fast_forward: bool) -> str:
+    """Returns why the viewer cannot merge with git and push, or an empty string."""
+    advice = req.service.pulls.advice
+    asked = (req.register, req.who, RefName(_HEADS + base))
+    if advice.needs_request(*asked):
+        return f"{base} moves only by the merge of a pull request."
+    if advice.is_reserved(*asked):
+        return f"A rule says who may push to {base}."
+    if advice.needs_statuses(*asked) and not is_fast_forward:
+        return (
+            f"{base} takes only commits with the required statuses. "
+            "Merge it into the branch first, and let CI report on the result."
+        )
+    return ""
+
+
+async def of_commit(req: PageRequest, page: Page) -> Page:
+    found = _LANDED.search(page.html)
+    if not found:
+        return page
+    html = b""
+    with suppress(NodeError):
+        pulls = await req.service.pulls.advice.landed_by(req.register, found[1].decode().split())
+        html = req.render("commit_pulls.html", pulls=pulls)
+    page.html = page.html[: found.start()] + html + page.html[found.end() :]
+    return page
+
+
+async def _open_by_head(req: PageRequest) -> dict[str, list[Summary]]:
+    """If the requests cannot be read, the page is shown without them."""
+    try:
+        return await req.service.pulls.advice.open_by_head(req.register)
+    except NodeError:
+        return {}
+
+
+def _may_open(req: PageRequest) -> bool:
+    repository = req.register.repository
+    is_writer = req.is_open or req.may(Right.WRITE, repository)
+    return is_writer and req.service.pulls.advice.is_available
+
+
+def _branch_of(req: PageRequest, rev: Rev) -> str:
+    """Returns an empty string for a tag or a commit."""
+    ref = resolve(rev.word, req.register.refs) or ""
+    return ref.removeprefix(_HEADS) if ref.startswith(_HEADS) else ""

@@ -1,0 +1,83 @@
+"""What a push and the pages of branches and commits say about pull requests. Nothing here writes,
+and the caller checks rights."""
+
+from collections.abc import Sequence
+
+from node.access.protect import Rule, covering, lists_client
+from node.access.rules import Who, right_of
+from node.ports.journal import Journal
+from node.protocol.features import Feature
+from node.protocol.model.ids import RefName
+from node.protocol.model.register import Register
+from node.pulls.records import Pull, Summary
+from node.service.access.authorizer import Access
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import CLOSED_REFS
+
+LANDINGS_MAX = 8
+"""How many of the merges that follow a commit are examined. All but one may be of a stack."""
+
+
+class Advice:
+    """Methods raise ``NodeError``."""
+
+    def __init__(self, journal: Journal, reader: PullReader, access: Access) -> None:
+        self._journal = journal
+        self._reader = reader
+        self._access = access
+
+    @property
+    def is_available(self) -> bool:
+        """Whether the cluster's level has pull requests."""
+        return self._journal.levels.current.allows(Feature.PULL_REQUESTS)
+
+    async def open_by_head(self, register: Register) -> dict[str, list[Summary]]:
+        found: dict[str, list[Summary]] = {}
+        for each in await self._reader.open_summaries(register):
+            found.setdefault(each.head, []).append(each)
+        return found
+
+    def has_closed(self, register: Register) -> bool:
+        return any(ref in register.refs for ref in CLOSED_REFS)
+
+    async def landed_by(self, register: Register, line: Sequence[str]) -> list[Pull]:
+        """Returns the requests that have merged the first commit of ``line``. Its nearest
+        descendants follow, each after its parents. A request has merged the commit if the base's
+        new tip is among them, and its former tip is not."""
+        places = {oid: at for at, oid in enumerate(line)}
+        entries = [
+            entry
+            for entry in await self._reader.store.entries(register, CLOSED_REFS)
+            if entry.summary.commit in places
+        ]
+        entries.sort(key=lambda entry: places[entry.summary.commit or ""])
+        stored = await self._reader.store.load(register, entries[:LANDINGS_MAX])
+        return [each.pull for each in stored if each.pull.base_oid not in places]
+
+    def needs_request(self, register: Register, who: Who, ref: RefName) -> bool:
+        """Whether this client can move the branch only by merging a request."""
+        return any(
+            rule.protection.approvals is not None
+            and not self._lists(register, who, rule.protection.skip_review)
+            for rule in self._rules(register, ref)
+        )
+
+    def needs_statuses(self, register: Register, who: Who, ref: RefName) -> bool:
+        return bool(self._reader.required_statuses(register, who, self._rules(register, ref)))
+
+    def is_reserved(self, register: Register, who: Who, ref: RefName) -> bool:
+        """Whether a rule keeps the branch for some writers, and this client is not among them."""
+        return any(
+            "write" not in rule.protection.push
+            and not self._lists(register, who, rule.protection.push)
+            for rule in self._rules(register, ref)
+        )
+
+    def _rules(self, register: Register, ref: RefName) -> Sequence[Rule]:
+        if self._access.open:
+            return []
+        return covering(self._access.state, register.repository, register.head, register.refs, ref)
+
+    def _lists(self, register: Register, who: Who, names: Sequence[str]) -> bool:
+        state = self._access.state
+        return lists_client(state, who, right_of(state, who, register.repository), names)
