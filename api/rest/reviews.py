@@ -72,7 +72,7 @@ class ReviewRoutes:
             repo_id=access.state.lists.shown(register),
             branch=branch,
             tip=tip_of(register, branch),
-            rows=list(map(_shown, page.rows)),
+            rows=list(map(shown_row, page.rows)),
             next=following,
         )
         if following is None:
@@ -91,7 +91,7 @@ def _position(cursor: str | None) -> report.Cursor | None:
         raise problem("invalid-request", detail) from error
 
 
-def _shown(row: report.Row) -> ReviewRow:
+def shown_row(row: report.Row) -> ReviewRow:
     pull = row.pull
     evidence = pull.evidence if pull else None
     return ReviewRow(

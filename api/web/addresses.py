@@ -21,6 +21,7 @@ from api.web import (
     new,
     pushes,
     releases,
+    report,
     repositories,
     settings,
     sign_in,
@@ -119,6 +120,8 @@ ADDRESSES = (
     _of("/(?:refs|branches|tags)", FETCH, contents.refs),
     _of("/settings", ADMIN, settings.show),
     _of("/settings", ADMIN, settings.change, "POST"),
+    _of("/settings/reviews", ADMIN, report.show),
+    _of(r"/settings/reviews\.csv", ADMIN, report.download),
     _of(f"{_PULL}/?", FETCH, conversation.show),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(

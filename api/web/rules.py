@@ -11,6 +11,7 @@ from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import (
+    APPROVALS_MAX,
     CREDENTIAL_PREFIX,
     Protection,
     Record,
@@ -20,10 +21,17 @@ from node.access.records import (
 from node.access.removals import Json, added_to
 from node.access.reporters import why_unknown
 from node.common.text.access_records import ANY_REPORTER
+from node.common.text.wording import counted
 
-_LISTS = ("push", "force", "bypass", "reporters")
-"""The lists that the form can change. It keeps a rule's approvals as they are."""
-_LABELS = {"reporters": "Whose statuses count"}
+_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
+"""The lists that the form can change. A field that is empty or missing changes no approvals."""
+_LABELS = {
+    "reporters": "Whose statuses count",
+    "approvers": "Whose approvals count",
+    "skip_review": "Who may skip the review",
+}
+_APPROVALS = {str(count): count for count in range(APPROVALS_MAX + 1)}
+_NO_APPROVALS = dict.fromkeys(("approvals", "approvers", "skip_review", "github_flags"))
 
 
 async def _protect(req: PageRequest, fields: Fields) -> None:
@@ -33,6 +41,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     typed = fields.get("pattern", "").strip()
     pattern = full_pattern(typed)
     adds = fields.get("add") == "yes"
+    ends_review = fields.get("approvals") == "off"
     rule = _rule_in(fields)
     try:
         RepositoryRecord(protect={pattern: Protection(**rule)})
@@ -42,12 +51,26 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     def patch_of(record: Record | None) -> Json:
         present = protect_of(record).get(pattern)
         has_statuses = "statuses" in rule or (adds and present and present.statuses)
-        if rule.keys() & {"bypass", "reporters", "strict"} and not has_statuses:
+        was_reviewed = present is not None and present.approvals is not None
+        has_approvals = "approvals" in rule or (was_reviewed and not ends_review)
+        if rule.keys() & {"approvers", "skip_review"} and not has_approvals:
+            raise NotDone("Not done: choose the required approvals too.", at="approvals")
+        for_statuses = {"reporters"} if has_approvals else {"bypass", "reporters", "strict"}
+        if rule.keys() & for_statuses and not has_statuses:
             raise NotDone("Not done: enter the required statuses too.", at="statuses")
+
+        ended = _NO_APPROVALS if ends_review else {}
         if adds and (present or (pattern in ALWAYS and req.found)):
-            return {"protect": {pattern: added_to(msgspec.to_builtins(present or {}), rule)}}
-        cleared = {"strict": False, "bypass": ()} if "statuses" in rule else {}
-        return {"protect": {pattern: cleared | rule}}
+            return {
+                "protect": {pattern: ended | added_to(msgspec.to_builtins(present or {}), rule)}
+            }
+        cleared: dict[str, Any] = {"skip_review": None} if "approvals" in rule else {}
+        is_review_alone = not (present and present.statuses) and (
+            ends_review or "approvals" in rule
+        )
+        if "statuses" in rule or is_review_alone:
+            cleared |= {"strict": False, "bypass": ()}
+        return {"protect": {pattern: ended | cleared | rule}}
 
     await req.service.access.try_refresh()  # a token may just have been created on another node
     record = req.service.access.state.record(forms.record_of(req))
@@ -57,7 +80,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
     title = f"Set the rule for {typed}{scope}"
-    await removals.edit(req, fields, patch_of, title, message, opens=bool(rule))
+    await removals.edit(req, fields, patch_of, title, message, opens=bool(rule) or ends_review)
 
 
 def _rule_in(fields: Fields) -> dict[str, Any]:
@@ -65,7 +88,13 @@ def _rule_in(fields: Fields) -> dict[str, Any]:
     rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in _LISTS}
     rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
     rule["strict"] = fields.get("strict") == "yes"
-    return {field: value for field, value in rule.items() if value}
+    filled = {field: value for field, value in rule.items() if value}
+    approvals = fields.get("approvals", "")
+    if approvals in _APPROVALS:
+        filled["approvals"] = _APPROVALS[approvals]
+    elif approvals not in ("", "off"):
+        raise NotDone(f"Not done: a rule needs 0 to {APPROVALS_MAX} approvals.", at="approvals")
+    return filled
 
 
 def _described(rule: Json, present: Protection) -> str:
@@ -74,10 +103,16 @@ def _described(rule: Json, present: Protection) -> str:
         for how in _LISTS
         if rule.get(how)
     ]
-    if rule.keys() & {"statuses", "strict"}:
+    if rule.get("approvals") is not None:
+        needed = counted(rule["approvals"], "approval")
+        said.append(f"It then moves only by the merge of a pull request with {needed}.")
+    statuses = rule.get("statuses", present.statuses)
+    if rule.get("strict") and not statuses:
+        said.append("A pull request must contain the current commit.")
+    if rule.keys() & {"statuses", "strict"} and statuses:
         is_strict = rule.get("strict", present.strict)
         heading = "Required statuses (strict)" if is_strict else "Required statuses"
-        said.append(f"{heading}: {', '.join(rule.get('statuses', present.statuses))}.")
+        said.append(f"{heading}: {', '.join(statuses)}.")
         if "write" in rule.get("reporters", present.reporters):
             said.append(
                 f"{ANY_REPORTER.capitalize()}, even those of a token that is limited to other refs."

@@ -7,19 +7,15 @@ A line has the fields of ``FIELDS``; ``what`` is a ref, or the access record tha
 
 import csv
 import json
-import re
 import sys
 from collections.abc import Iterable, Mapping
 from typing import Any, Protocol
 
 from node.command.output import Output, json_pieces, table
+from node.common.text.csv_rows import csv_row
 from node.common.text.printable import printable
 
 FIELDS = ("time", "who", "node", "repository", "version", "what", "change", "problem", "name")
-
-_FORMULA = re.compile(r'(^|;)([\s"]*[-+=@])')
-"""Matches where a spreadsheet would start a formula.
-In many locales, semicolons split cells even inside quotes."""
 
 Line = Mapping[str, Any]
 
@@ -116,19 +112,9 @@ class Csv:
         csv.writer(sys.stdout).writerow(FIELDS)
 
     def line(self, line: Line) -> None:
-        write_csv_row(line.get(field) for field in FIELDS)
+        sys.stdout.write(csv_row(line.get(field) for field in FIELDS))
 
     def end(
         self, accounts: Iterable[Line], tokens: Iterable[Line], disk: Line, verified: Line
     ) -> None:
         pass
-
-
-def write_csv_row(values: Iterable[object]) -> None:
-    """Prints one row, in which a spreadsheet finds no formula."""
-    cells = [
-        "" if value is None else _FORMULA.sub(r"\1'\2", printable(str(value))) for value in values
-    ]
-    quoted = any(";" in cell for cell in cells)
-    writer = csv.writer(sys.stdout, quoting=csv.QUOTE_ALL if quoted else csv.QUOTE_MINIMAL)
-    writer.writerow(cells)

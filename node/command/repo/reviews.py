@@ -1,7 +1,7 @@
 """``gitquorum repo reviews``: shows how each move of a branch was reviewed."""
 
-from collections import Counter
-from collections.abc import Mapping, Sequence
+import sys
+from collections.abc import Mapping
 from datetime import datetime
 from typing import Annotated
 from urllib.parse import urlencode
@@ -13,21 +13,21 @@ from node.client.errors import CommandError, Exit
 from node.client.progress import Progress
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
-from node.command.audit.writers import write_csv_row
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
+from node.common.text.review_rows import (
+    REVIEWED,
+    by_time,
+    csv_lines,
+    detail,
+    has_moved,
+    summary,
+    time_text,
+)
 from node.common.text.wording import counted
 
 PAGE_TIMEOUT_S = 600.0
 """The first page may have to read long histories."""
-REVIEWED = "reviewed"
-FINDINGS = {
-    "pushed": ("plain push", "plain pushes"),
-    "unapproved": ("merge without an approval", "merges without an approval"),
-    "exempt": ("exempt merge", "exempt merges"),
-    "no-rule": ("time without a rule", "times without a rule"),
-    "unknown": ("unknown part", "unknown parts"),
-}
 COLUMNS = ("time (UTC)", "finding", "commit", "by", "detail")
 
 
@@ -55,32 +55,28 @@ def reviews(
     query = {key: f"{time.isoformat()}Z" for key, time in times.items() if time}
     report = _read(url, name, query | ({"branch": branch} if branch else {}), output)
     branch = report["branch"]
-    rows = sorted(report["rows"], key=_order)
-    if report["tip"] is None and not any(row["old"] or row["new"] for row in rows):
+    rows = by_time(report["rows"])
+    if report["tip"] is None and not has_moved(rows):
         raise CommandError(
             f"{name} has no branch {branch}, and none has moved in that time", Exit.NOT_FOUND
         )
 
-    counts = Counter(row["finding"] for row in rows)
-    merges = counted(counts.pop(REVIEWED, 0), "reviewed merge")
+    is_ok = all(row["finding"] == REVIEWED for row in rows)
     if as_csv:
-        _print_csv(rows)
+        sys.stdout.writelines(csv_lines(rows))
     else:
         result = {
             "repo_id": report["repo_id"],
             "branch": branch,
             "since": query.get("from"),
             "until": query.get("before"),
-            "ok": not counts,
+            "ok": is_ok,
             "rows": rows,
         }
         output.result(result, table(COLUMNS, list(map(_line, rows))) if rows else None)
-    if counts:
-        found = (
-            counted(count, *FINDINGS.get(kind, (kind, kind))) for kind, count in counts.items()
-        )
-        raise CommandError(f"besides {merges}, {branch} has {', '.join(found)}")
-    output.progress(f"{branch} has {merges} and no other move, and always needed an approval")
+    if not is_ok:
+        raise CommandError(summary(branch, rows))
+    output.progress(summary(branch, rows))
 
 
 def _read(url: str, name: str, query: Mapping[str, str], output: Output) -> ReviewRows:
@@ -103,48 +99,7 @@ def _read(url: str, name: str, query: Mapping[str, str], output: Output) -> Revi
     return report
 
 
-def _order(row: ReviewRow) -> tuple[float, int]:
-    at = row["at"]
-    return datetime.fromisoformat(at).timestamp() if at else 0, row["version"] or 0
-
-
 def _line(row: ReviewRow) -> tuple[object, ...]:
     finding = row["finding"]
-    detail = row["detail"]
-    if row["request"]:
-        detail = (
-            f"#{row['request']} by {row['author']}; pushers: {_listed(row['pushers'])}; "
-            f"approvers: {_listed(row['approvers'])}; statuses: {_listed(_statuses(row))}"
-        )
-    elif row["version"] is None:
-        detail = f"until {_time(row['until']) or 'now'}: {detail}"
     shown = finding if finding == REVIEWED else finding.upper()
-    return _time(row["at"]), shown, (row["new"] or "")[:10], row["by"], detail
-
-
-def _print_csv(rows: Sequence[ReviewRow]) -> None:
-    fields = list(ReviewRow.__annotations__)
-    write_csv_row(fields)
-    for row in rows:
-        cells: dict[str, object] = {
-            **row,
-            "pushers": ", ".join(row["pushers"]),
-            "approvers": ", ".join(row["approvers"]),
-            "statuses": ", ".join(_statuses(row)),
-        }
-        write_csv_row(cells[field] for field in fields)
-
-
-def _statuses(row: ReviewRow) -> list[str]:
-    """A context is its reporter's text. The quotes keep it from posing as another status."""
-    return [
-        f"{each['context']!r} {each['state']} by {each['reporter']}" for each in row["statuses"]
-    ]
-
-
-def _listed(items: Sequence[str]) -> str:
-    return ", ".join(items) or "none"
-
-
-def _time(text: str | None) -> str:
-    return (text or "")[:19].replace("T", " ")
+    return time_text(row["at"]), shown, (row["new"] or "")[:10], row["by"], detail(row)
