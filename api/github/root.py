@@ -13,6 +13,9 @@ NOT_OFFERED = "gitquorum offers only a part of GitHub's API, and not this endpoi
 OAUTH_PATHS = frozenset(
     ("/login/device/code", "/login/oauth/authorize", "/login/oauth/access_token")
 )
+ENTERPRISE_VERSION = "3.17.0"
+"""gh chooses its queries by this version of GitHub Enterprise Server. This one has no classic
+projects, and still has the simple syntax of searches."""
 UNLIMITED = 1_000_000
 """The hourly quota that is reported if no rate limit applies."""
 
@@ -66,6 +69,7 @@ async def meta(req: ApiRequest) -> Response:
     await req.identify()
     return req.answer(
         {
+            "installed_version": ENTERPRISE_VERSION,
             "verifiable_password_authentication": False,
             "ssh_keys": list(req.service.status.state().host_keys),
         }

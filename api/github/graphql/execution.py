@@ -1,54 +1,53 @@
-"""Parses a GraphQL request, checks its size, depth and cost, and executes it.
-Errors have GitHub's form and the status 200."""
+"""Executes a GraphQL request. Errors have GitHub's form and the status 200.
+
+An object of ``schema.graphql`` is a dictionary. A field has the value under its name, unless some
+module's ``RESOLVERS`` has a function for it. That gets the ``Work``, the object and the arguments.
+"""
 
 import asyncio
-import re
+from collections.abc import AsyncIterator, Awaitable
 from contextlib import aclosing
-from pathlib import Path
 from typing import Any
 
-from graphql import (
-    DocumentNode,
-    FieldNode,
-    FragmentDefinitionNode,
-    FragmentSpreadNode,
-    GraphQLError,
-    GraphQLResolveInfo,
-    InlineFragmentNode,
-    OperationDefinitionNode,
-    SelectionSetNode,
-    build_schema,
-    execute,
-    parse,
-    validate,
-)
-from graphql.pyutils import is_awaitable
+from graphql import GraphQLError, GraphQLResolveInfo, execute
+from graphql.pyutils import camel_to_snake, is_awaitable
 from msgspec import Struct
 
-from api.github.graphql.resolvers import PAGE_MAX, Query, RestFailed
+from api.github.graphql import (
+    changes,
+    commits,
+    conversation,
+    lacking,
+    mutations,
+    owners,
+    pulls,
+    releases,
+    repositories,
+    search,
+)
+from api.github.graphql.documents import ERRORS_MAX, SCHEMA, checked
+from api.github.graphql.objects import Resolvers
+from api.github.graphql.work import RestFailed, Work
 from api.github.request import ApiRequest
-from api.github.root import EXCLUDED
 from api.problems import problem
 from api.server.middleware import noted
 from node.github.values import Json
 from node.protocol.model.ids import RepoId
 
 BODY_BYTES_MAX = 32 * 1024
-TOKENS_MAX = 1000
-DEPTH_MAX = 12
-COST_MAX = 10_000
-ERRORS_MAX = 10
-SCHEMA = build_schema(Path(__file__).with_name("schema.graphql").read_text())
+RESOLVERS: Resolvers = {
+    **owners.RESOLVERS,
+    **repositories.RESOLVERS,
+    **releases.RESOLVERS,
+    **commits.RESOLVERS,
+    **pulls.RESOLVERS,
+    **changes.RESOLVERS,
+    **conversation.RESOLVERS,
+    **search.RESOLVERS,
+    **mutations.RESOLVERS,
+    **lacking.RESOLVERS,
+}
 
-_LISTS = dict.fromkeys(
-    ("repositories", "releases", "search", "members", "types", "fields"), PAGE_MAX
-)
-_LISTS |= dict.fromkeys(
-    ("args", "inputFields", "enumValues", "directives", "interfaces", "possibleTypes"), 10
-)
-"""The assumed length of each list.
-The lengths are used to estimate how many fields a query will return."""
-_EXCLUDED_FIELD = re.compile(r"(?i)pull_?request|issue")
 _TYPES = {401: "FORBIDDEN", 403: "FORBIDDEN", 404: "NOT_FOUND", 429: "RATE_LIMITED"}
 
 
@@ -66,14 +65,15 @@ async def run(req: ApiRequest) -> Json:
     asked = req.decode_body(_Body)
     async with req.backend.queries.turn(RepoId(req.client), req.client):
         try:
-            document = await asyncio.to_thread(_checked, asked.query)
+            document = await asyncio.to_thread(checked, asked.query, asked.variables or {})
         except GraphQLError as error:
             return {"errors": [_shown(req, error)]}
-        async with aclosing(Query(req)) as query:
+        async with aclosing(Work(req)) as work:
             result: Any = execute(
                 SCHEMA,
                 document,
-                root_value=query.root(),
+                root_value={},
+                context_value=work,
                 variable_values=asked.variables,
                 operation_name=asked.operation_name,
                 field_resolver=_resolve,
@@ -83,51 +83,37 @@ async def run(req: ApiRequest) -> Json:
     return {"data": result.data} | ({"errors": errors} if errors else {})
 
 
-def _checked(text: str) -> DocumentNode:
-    """Raises ``GraphQLError`` for a query that is invalid or exceeds a limit.
-    Validation is last, because it costs most."""
-    document = parse(text, max_tokens=TOKENS_MAX)
-    cost = 0
-    fragments = {
-        each.name.value: each
-        for each in document.definitions
-        if isinstance(each, FragmentDefinitionNode)
-    }
-
-    def measure(selections: SelectionSetNode | None, depth: int, times: int) -> None:
-        nonlocal cost
-        for each in selections.selections if selections else ():
-            if depth > DEPTH_MAX:
-                raise GraphQLError(
-                    f"The query is nested more than {DEPTH_MAX} levels deep, counting fragments.",
-                    each,
-                )
-            if (cost := cost + times) > COST_MAX:
-                raise GraphQLError(
-                    f"The query could return more than {COST_MAX} fields. "
-                    "Request fewer fields or lists.",
-                    each,
-                )
-            if isinstance(each, FieldNode):
-                measure(each.selection_set, depth + 1, times * _LISTS.get(each.name.value, 1))
-            elif isinstance(each, InlineFragmentNode):
-                measure(each.selection_set, depth + 1, times)
-            elif isinstance(each, FragmentSpreadNode) and each.name.value in fragments:
-                measure(fragments[each.name.value].selection_set, depth + 1, times)
-
-    for operation in document.definitions:
-        if isinstance(operation, OperationDefinitionNode):
-            measure(operation.selection_set, 1, 1)
-    errors = validate(SCHEMA, document, max_errors=ERRORS_MAX)
-    if errors:
-        is_excluded = any(_EXCLUDED_FIELD.search(each.message) for each in errors)
-        raise GraphQLError(EXCLUDED) if is_excluded else errors[0]
-    return document
+def _resolve(source: Json, info: "GraphQLResolveInfo[Work]", **arguments: Any) -> Any:
+    work = info.context
+    work.spend(fields=1)
+    resolver = RESOLVERS.get(f"{info.parent_type.name}.{info.field_name}")
+    if resolver is None:
+        return _counted(work, source[info.field_name])
+    if resolver is pulls.merge_state:
+        source = source | {"isBeforeMerge": pulls.is_before_merge(work, info)}
+    given = {camel_to_snake(name): value for name, value in arguments.items()}
+    value = resolver(work, source, **given)
+    return _awaited(work, value) if is_awaitable(value) else _counted(work, value)
 
 
-def _resolve(source: Json, info: "GraphQLResolveInfo[None]", **arguments: Any) -> Any:
-    value = source[info.field_name]
-    return value(**arguments) if callable(value) else value
+async def _awaited(work: Work, pending: Awaitable[Any]) -> Any:
+    value = await pending
+    await work.pause()
+    return _counted(work, value)
+
+
+def _counted(work: Work, value: Any) -> Any:
+    """Aliases can repeat a long text, so each copy counts."""
+    if isinstance(value, str):
+        work.spend(size_bytes=len(value))
+    return _one_by_one(work, value) if value and isinstance(value, list) else value
+
+
+async def _one_by_one(work: Work, items: list[Any]) -> AsyncIterator[Any]:
+    for each in items:
+        work.spend(fields=1)
+        await work.pause()
+        yield each
 
 
 def _shown(req: ApiRequest, error: GraphQLError) -> Json:

@@ -12,6 +12,7 @@ from api.github.request import ApiRequest
 from api.problems import Problem, problem
 from api.web.pull_commits import WorkerCommits
 from api.web.revisions import Rev
+from node.pulls.decision import review_decision
 from node.pulls.records import Method, Pull
 from node.service.pulls.merging import MergeWish
 from node.service.pulls.reads import Selection
@@ -110,13 +111,15 @@ async def show(req: ApiRequest) -> Response:
     if req.media in ("diff", "patch"):
         return req.answer(await _compared(req, pull, "compare"), media_type="text/plain")
     if not pull.is_open:
-        return req.answer(shapes.of(req).full(pull, pull.size))
+        decision = review_decision(req.access_state, pull)
+        return req.answer(shapes.of(req).full(pull, pull.size) | {"review_decision": decision})
 
     reader = req.service.pulls.reader
     commits = WorkerCommits(req)
     size = await reader.size_of(req.register, pull, commits)
     judged = await reader.judged(req.register, pull, req.who, commits)
-    return req.answer(shapes.of(req).full(pull, size, judged.judgment))
+    shown = shapes.of(req).full(pull, size, judged.judgment)
+    return req.answer(shown | {"review_decision": review_decision(req.access_state, pull, judged)})
 
 
 async def contents(operation: str, req: ApiRequest) -> Response:

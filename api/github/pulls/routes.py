@@ -3,7 +3,7 @@
 from functools import partial
 
 from api.authorization import Needs, On
-from api.github.pulls import comments, numbers, requests, reviews
+from api.github.pulls import checks, comments, numbers, requests, reviews, search
 from api.web.addresses import ADMIN, FETCH, WRITE
 from node.access.rules import Right
 
@@ -17,6 +17,8 @@ _IN_CONVERSATION = "/issues/comments/{comment:int}"
 ROUTES = (
     ("GET", "/pulls", FETCH, requests.index),
     ("POST", "/pulls", WRITE, requests.create),
+    ("GET", "/pulls/search", FETCH, search.index),
+    ("GET", "/pulls/checks", FETCH, checks.show),
     ("PUT", "/pulls/last_number", ADMIN, numbers.skip),
     ("GET", _PULL, FETCH, requests.show),
     ("PATCH", _PULL, WRITE, requests.update),

@@ -1,20 +1,10 @@
-"""Runs the unmodified gh program against four nodes.
-
-gh accepts only HTTPS on the standard port. It therefore reaches the nodes through ``HTTPS_PROXY``,
-which acts as a load balancer: it terminates TLS, and passes each connection to the next node. Set
-``GITQUORUM_TEST_GH`` to test another gh.
-"""
+"""Runs gh against four nodes. Set ``GITQUORUM_TEST_GH`` to test another gh."""
 
 import asyncio
 import json
 import os
 import shutil
-import ssl
-import time
-from contextlib import asynccontextmanager, suppress
 from datetime import timedelta
-from itertools import cycle
-from urllib.parse import urlsplit
 
 import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
@@ -22,98 +12,16 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from api.github.root import EXCLUDED
 from node.service.admin.access_edits import TokenRequest
+from tests.support.gh import HOST, Gh, load_balancer
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.values.certificates import certify
 from tests.support.waiting import until
 
-HOST = "git.example.test"
 GH = os.environ.get("GITQUORUM_TEST_GH") or shutil.which("gh")
 
 
-@asynccontextmanager
-async def load_balancer(site, certificate, key):
-    """Yields the URL of a proxy that connects only to the site's nodes."""
-    context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
-    context.load_cert_chain(certificate, key)
-    ports = cycle(urlsplit(site.url(node)).port for node in site.cluster.nodes)
-    tasks = set()
-
-    async def copy(reader, writer):
-        with suppress(OSError):
-            while piece := await reader.read(65_536):
-                writer.write(piece)
-        writer.close()
-
-    async def relay(reader, writer):
-        try:
-            with suppress(OSError, EOFError):
-                if (await reader.readuntil(b"\r\n\r\n")).startswith(
-                    f"CONNECT {HOST}:443 ".encode()
-                ):
-                    writer.write(b"HTTP/1.1 200 OK\r\n\r\n")
-                    await writer.start_tls(context)
-                    from_node, to_node = await asyncio.open_connection("127.0.0.1", next(ports))
-                    try:
-                        await asyncio.gather(copy(reader, to_node), copy(from_node, writer))
-                    finally:
-                        to_node.transport.abort()
-        finally:
-            writer.close()
-
-    async with await asyncio.start_server(
-        lambda *pair: tasks.add(asyncio.create_task(relay(*pair))), "127.0.0.1"
-    ) as server:
-        try:
-            yield f"http://127.0.0.1:{server.sockets[0].getsockname()[1]}"
-        finally:
-            async with asyncio.timeout(30):
-                await asyncio.gather(*tasks)
-
-
-class Gh:
-    def __init__(self, home, proxy, certificate):
-        self.home = home
-        self.environment = {
-            "PATH": os.environ["PATH"],
-            "HOME": str(home),
-            "GH_HOST": HOST,
-            "HTTPS_PROXY": proxy,
-            "DBUS_SESSION_BUS_ADDRESS": f"unix:path={home}/no-keyring",
-            **dict.fromkeys(("SSL_CERT_FILE", "GIT_SSL_CAINFO"), str(certificate)),
-            **dict.fromkeys(("GH_NO_UPDATE_NOTIFIER", "DO_NOT_TRACK", "GIT_CONFIG_NOSYSTEM"), "1"),
-        }
-
-    async def __call__(self, command, stdin="", *, fails=False):
-        """Splits the command at spaces, runs it, and returns its output and errors."""
-        pipes = {
-            "stdin": asyncio.subprocess.PIPE,
-            "stdout": asyncio.subprocess.PIPE,
-            "stderr": asyncio.subprocess.STDOUT,
-        }
-        process = await asyncio.create_subprocess_exec(
-            GH, *command.split(), cwd=self.home, env=self.environment, **pipes
-        )
-        try:
-            output = (await asyncio.wait_for(process.communicate(stdin.encode()), 90))[0].decode()
-        finally:
-            if process.returncode is None:
-                process.kill()
-                await process.wait()
-        assert bool(process.returncode) == fails, (command, output)
-        return output
-
-    async def lists(self, command, *names):
-        """Waits until the output's first column equals ``names``.
-        Polls because lists and settings may be briefly stale."""
-        deadline = time.monotonic() + 30
-        while sorted(
-            line.partition("\t")[0] for line in (await self(command)).splitlines()
-        ) != sorted(names):
-            assert time.monotonic() < deadline, (command, await self(command))
-            await asyncio.sleep(0.1)
-
-
+@pytest.mark.loopback_only
 @pytest.mark.skipif(not GH, reason="gh is not installed")
 async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
     home = tmp_path / "home"
@@ -123,7 +31,7 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         forwarding_site(tmp_path, public_url=f"https://{HOST}") as here,
         load_balancer(here, certificate, key) as proxy,
     ):
-        gh = Gh(home, proxy, certificate)
+        gh = Gh(GH, home, proxy, certificate)
         accesses = [here.cluster[node].service.access for node in here.cluster.nodes]
 
         async def everywhere(condition):
@@ -173,7 +81,8 @@ async def test_gh_manages_repositories_deploy_keys_and_releases(tmp_path):
         assert "# app" in viewed
         await gh("repo clone acme/app")
         assert (home / "app/README.md").read_text() == "# app\n"
-        assert EXCLUDED in await gh("pr list -R acme/app", fails=True)
+        assert EXCLUDED in await gh("issue view 1 -R acme/app", fails=True)
+        assert await gh("pr list -R acme/app --json number") == "[]\n"
 
         await gh("repo edit acme/app --description Second")
         await everywhere(lambda access: access.named("acme/app").about == "Second")

@@ -7,7 +7,7 @@ import time
 from base64 import b64encode
 
 from api.github import listing
-from api.github.graphql import resolvers
+from api.github.graphql import work
 from api.github.root import EXCLUDED
 from api.web.sign_in import COOKIE
 from node.service.read import directory
@@ -216,7 +216,7 @@ repositories(first:1,after:$after){
     await guest("POST", "/api/graphql", body, 400, authorization=f"Basic {saved}", **foreign)
 
     refused = {
-        '{repository(owner:"acme",name:"web"){pullRequests{totalCount}}}': EXCLUDED,
+        '{repository(owner:"acme",name:"web"){issue(number:1){id}}}': EXCLUDED,
         '{repository(owner:"acme",name:"web/keys"){id}}': "UNPROCESSABLE",
         '{search(type:REPOSITORY,first:1,query:"language:go"){repositoryCount}}': (
             "Cannot search for language:go"
@@ -227,17 +227,15 @@ repositories(first:1,after:$after){
             "{releases(first:1,orderBy:{field:CREATED_AT,direction:ASC}){nodes{id}}}}"
         ): "new",
         "{viewer{repositories(first:101){totalCount}}}": "must be 0 to 100",
-        '{repository(owner:"acme",name:"web")' + "{parent" * 12 + "{id" + "}" * 14: "levels deep",
+        '{repository(owner:"acme",name:"web")' + "{parent" * 20 + "{id" + "}" * 22: "levels deep",
         "{viewer(a:" + "[" * 480 + "]" * 480 + "){id}}": "nested too deeply",
         "{viewer{id}} fragment a on Query{...a}": "fragment",
         "{...a} fragment a on Query{...a}": "levels deep",
-        "{viewer{repositories(first:1){nodes{owner{repositories(first:1){nodes{id}}}}}}}": (
-            "10000 fields"
-        ),
+        "{__schema{types{fields{name}}}}": "10000 fields",
         "{viewer{" + "login " * 1000 + "}}": "1000 tokens",
     }
     for query, message in refused.items():
         assert message in await error(query)
     await ada("POST", "/api/graphql", {"query": " " * 40_000}, 413)
-    monkeypatch.setattr(resolvers, "CALLS_MAX", 2)
+    monkeypatch.setattr(work, "CALLS_MAX", 2)
     assert "more than 2 lookups" in await error(one)

@@ -24,7 +24,7 @@ COMMENTS = "~/pulls/comments/{comment} ~/issues/comments/{comment}"
 ROWS = (
     (READERS, "GET", f"{PULL} {PULL}/commits {PULL}/files {PULL}/merge {PULL}/comments {COMMENTS}"),
     (READERS, "GET", f"{PULL}/reviews {PULL}/reviews/{{review}} {PULL}/requested_reviewers"),
-    (READERS, "GET", f"{PULL}/reviews/{{review}}/comments"),
+    (READERS, "GET", f"{PULL}/reviews/{{review}}/comments ~/pulls/search ~/pulls/checks"),
     (READERS, "GET", "~/issues/{number}/comments ~/issues/{number}/labels"),
     (READERS, "POST", f"{PULL}/reviews {PULL}/comments {PULL}/comments/{{comment}}/replies"),
     (READERS, "POST", "~/issues/{number}/comments"),

@@ -1,0 +1,37 @@
+"""Finds pull requests for GraphQL, without judging them. GitHub has no such route."""
+
+from dataclasses import replace
+
+from starlette.responses import Response
+
+from api.github.pulls import shapes
+from api.github.request import ApiRequest
+from node.pulls.records import NUMBER_MAX
+from node.pulls.search import PullSearch
+from node.service.pulls.search import Found, search
+
+PAGE_MAX = 100
+
+
+async def index(req: ApiRequest) -> Response:
+    found = await _found(req)
+    shape = shapes.of(req)
+    items = [shape.summary(pull) for pull in found.pulls]
+    return req.answer(
+        {"items": items, "total_count": found.total, "end": found.end, "has_more": found.has_more}
+    )
+
+
+async def _found(req: ApiRequest) -> Found:
+    reader = req.service.pulls.reader
+    if req.query("number"):
+        stored = await reader.get(req.register, req.number("number", 0, NUMBER_MAX))
+        return Found([stored.pull], 1, 1, False)
+
+    wanted = PullSearch.parse(req.query("q"), req.login)
+    head = req.query("head") or wanted.head
+    base = req.query("base") or wanted.base
+    start = req.number("skip", 0, NUMBER_MAX)
+    count = req.number("count", 0, PAGE_MAX) if req.query("count") else PAGE_MAX
+    wanted = replace(wanted, head=head, base=base)
+    return await search(reader, req.access_state, req.register, wanted, slice(start, start + count))

@@ -1,0 +1,26 @@
+"""Sums up the reviews of a pull request in one word, as GitHub does."""
+
+from typing import Literal
+
+from node.access.state import AccessState
+from node.pulls.records import Pull
+from node.pulls.requirements import Case, Judgment, Lack, standing_verdicts
+
+Decision = Literal["approved", "changes_requested", "review_required"]
+
+
+def review_decision(
+    access: AccessState, pull: Pull, judged: tuple[Case, Judgment] | None = None
+) -> Decision | None:
+    """Only an approval that counts makes a request approved. A closed one is not ``judged``."""
+    if any(each.verdict == "changes_requested" for each in standing_verdicts(access, pull)):
+        return "changes_requested"
+    if judged is None:
+        return "approved" if pull.evidence and pull.evidence.approvers else None
+    case, judgment = judged
+    if judgment.is_exempt or any(each.lack is Lack.APPROVALS for each in judgment.unmet):
+        return "review_required"
+    if judgment.approvers:
+        return "approved"
+    # With a conflict, there is no result to approve, and the approvals are not judged.
+    return "review_required" if any(rule.protection.approvals for rule in case.rules) else None

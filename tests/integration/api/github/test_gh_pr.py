@@ -1,0 +1,226 @@
+"""Runs every ``gh pr`` command that a review needs, with the current gh, against four nodes.
+Each connection goes to the next node, and one of them has no copy of the repository."""
+
+import json
+import re
+from datetime import timedelta
+
+import pytest
+
+from api.github.root import EXCLUDED
+from node.service.admin.access_edits import TokenRequest
+from tests import ROOT
+from tests.support.gh import HOST, Gh, load_balancer
+from tests.support.in_process.forwarding import forwarding_site
+from tests.support.in_process.runtime import OPERATOR
+from tests.support.values.certificates import certify
+
+GH = ROOT / ".venv/gh/bin/gh"
+URL = f"https://{HOST}/acme/app"
+ROLES = {"ada": "admin", "bob": "write", "carol": "write", "rita": "read"}
+
+
+@pytest.mark.long
+@pytest.mark.loopback_only
+@pytest.mark.skipif(not GH.exists(), reason="the current gh is not installed: run tools/gh")
+async def test_a_team_reviews_and_merges_with_gh(tmp_path):
+    certificate, key = certify(tmp_path, timedelta(days=1), HOST)
+    async with (
+        forwarding_site(tmp_path, public_url=f"https://{HOST}") as here,
+        load_balancer(here, certificate, key) as proxy,
+    ):
+
+        async def edit(patch):
+            await here.edit(patch)
+            for node in here.cluster.nodes:
+                await here.cluster[node].service.access.require_fresh()
+
+        async def person(name):
+            await edit({name: {"kind": "user"}})
+            request = TokenRequest(name, "gh", "all", None, False)
+            token = (await here.service.edits.create_token(OPERATOR, request)).secret
+            (tmp_path / name).mkdir()
+            gh = Gh(GH, tmp_path / name, proxy, certificate)
+            await gh(f"auth login --hostname {HOST} --with-token", token)
+            await gh("auth setup-git")
+            await gh.git(f"config --global user.name {name}")
+            await gh.git(f"config --global user.email {name}@example.org")
+            return gh
+
+        ada, bob, carol, rita, eve = [await person(name) for name in (*ROLES, "eve")]
+        await edit({"acme": {"kind": "group", "members": {"ada": "admin"}}})
+        await ada("repo create acme/app --private --add-readme")
+        rule = {"approvals": 1, "statuses": ["ci"]}
+        await edit({"acme/app": {"grants": ROLES, "protect": {"refs/heads/main": rule}}})
+        for each in (bob, carol, rita):
+            await each("repo clone acme/app")
+            each.folder /= "app"
+
+        await create(bob)
+        await find(bob, carol, eve)
+        await discuss(bob, carol, rita)
+        await merge(bob, carol, rita)
+        await close_and_reopen(bob, carol)
+        await use_other_commands(ada)
+        assert here.forwarded
+
+
+async def commit(gh, name, text="1\n"):
+    (gh.folder / name).write_text(text)
+    await gh.git(f"add {name}")
+    await gh.git(f"commit -m 'Write {name}' -m 'It was missing.'")
+    await gh.git("push -u origin HEAD")
+    return await gh.git("rev-parse HEAD")
+
+
+async def branch(gh, name):
+    await gh.git(f"switch --no-track -c {name} origin/main")
+    return await commit(gh, name.replace("/", "-"))
+
+
+async def field(gh, number, name):
+    return json.loads(await gh(f"pr view {number} --json {name}"))[name]
+
+
+async def report(gh, head, context, state):
+    await gh(f"api repos/acme/app/statuses/{head} -f context={context} -f state={state}")
+
+
+async def create(bob):
+    await branch(bob, "feature/search")
+    assert "not found" in await bob("pr create --fill --label bug", fails=True)
+    assert "not found" in await bob("pr create --fill --milestone v1", fails=True)
+    assert "not found" in await bob("pr create --fill --project Plan", fails=True)
+    assert "not found" in await bob("pr create --fill -r nobody", fails=True)
+    assert "not from teams" in await bob("pr create --fill -r acme/leads", fails=True)
+    created = await bob("pr create -t 'Add a search' -b 'With a blue box' --draft -r carol")
+    assert f"{URL}/pull/1" in created
+    assert "already exists" in await bob("pr create --fill", fails=True)
+
+    await branch(bob, "second")
+    assert EXCLUDED in await bob("pr create --fill --assignee bob", fails=True)
+    await bob.git("switch feature/search")
+
+
+async def find(bob, carol, eve):
+    await carol.lists("pr list", "1", "2")
+    await carol.lists("pr list --author bob --draft", "1")
+    await carol.lists("pr list --author @me")
+    await carol.lists("pr list --head second --base main", "2")
+    await carol.lists("pr list --search 'blue review-requested:@me'", "1")
+    await carol.lists("pr list --label bug")
+    assert "cannot search for" in await carol("pr list --search status:success", fails=True)
+    assert "Could not resolve to a Repository" in await eve("pr list -R acme/app", fails=True)
+
+    assert re.search(r"Current branch\s+#1  Add a search", await bob("pr status"))
+    assert re.search(r"review from you\s+#1  Add a search", await carol("pr status"))
+    viewed = await carol(f"pr view {URL}/pull/1")
+    assert "carol (Requested)" in viewed
+    assert "With a blue box" in viewed
+    assert "+++ b/feature-search" in await carol("pr diff 1")
+    assert await carol("pr diff second --name-only") == "second\n"
+    assert "Subject: [PATCH] Write second" in await carol("pr diff 2 --patch")
+
+    # gh names the fields that it knows if it is given none.
+    names = re.findall(r"^  (\w+)$", await carol("pr view 1 --json", fails=True), re.MULTILINE)
+    everything = ",".join(names)
+    shown = json.loads(await carol(f"pr view 1 --json {everything}"))
+    assert shown.keys() == set(names)
+    assert [each["path"] for each in shown["files"]] == ["feature-search"]
+    assert [each["messageBody"] for each in shown["commits"]] == ["It was missing."]
+    assert shown["mergeStateStatus"] == "DRAFT"
+    assert json.loads(await carol(f"pr list --json {everything}"))[1] == shown
+    assert json.loads(await bob(f"pr status --json {everything}"))["currentBranch"] == shown
+
+
+async def discuss(bob, carol, rita):
+    assert "still a draft" in await bob("pr merge --squash", fails=True)
+    await bob("pr ready")
+    assert await field(bob, 1, "isDraft") is False
+    await bob("pr ready --undo")
+    assert await field(bob, 1, "isDraft") is True
+    await bob("pr ready")
+    await bob("pr edit --title 'Add a search box' --add-reviewer rita")
+    assert await field(bob, 1, "title") == "Add a search box"
+
+    assert f"{URL}/pull/1#issuecomment-" in await rita("pr comment 1 -b Frist")
+    await rita("pr comment 1 --edit-last -b First")
+    await bob("pr comment -b Mistake")
+    await bob("pr comment --delete-last --yes")
+    assert [each["body"] for each in await field(bob, 1, "comments")] == ["First"]
+
+    await carol("pr checkout 1")
+    assert await carol.git("branch --show-current") == "feature/search"
+    assert await carol.git("rev-parse HEAD") == await bob.git("rev-parse HEAD")
+    await carol("pr review --comment -b 'Reading it'")
+    await carol("pr review --request-changes -b 'Make it green'")
+    assert "your own pull request" in await bob("pr review --approve", fails=True)
+    assert "needs write" in await rita("pr review 1 --approve", fails=True)
+    conversation = await bob("pr view --comments")
+    assert re.search("(?s)First.*Reading it.*Make it green", conversation)
+    assert "Changes requested" in await bob("pr status")
+
+
+async def merge(bob, carol, rita):
+    old = await bob.git("rev-parse HEAD")
+    head = await commit(bob, "feature-search", "green\n")
+    refusal = await bob("pr merge --squash -d", fails=True)
+    assert "Changes are requested by carol" in refusal
+    assert "ci is missing" in refusal
+    assert "--admin" not in refusal
+    assert "1 approving review" in await bob("pr merge --squash --admin", fails=True)
+    assert "no automatic merges" in await bob("pr merge --squash --auto", fails=True)
+
+    await report(bob, head, "lint", "success")
+    assert "ci\tpending" in await bob("pr checks", fails=True)
+    await report(bob, head, "ci", "success")
+    await report(bob, head, "lint", "failure")
+    assert "lint\tfail" in await bob("pr checks", fails=True)
+    assert (await bob("pr checks --required")).split("\t")[:2] == ["ci", "pass"]
+
+    await carol("pr review --approve")
+    assert "Approved" in await bob("pr status")
+    assert "needs write" in await rita("pr merge 1 --squash", fails=True)
+    stale = await bob(f"pr merge --squash --match-head-commit {old}", fails=True)
+    assert "Head branch was modified" in stale
+    await bob(f"pr merge --squash -d --match-head-commit {head} -t Search -b 'At last'")
+    assert await bob.git("log -1 --format=%B main") == "Search\n\nAt last"
+    assert await bob.git("branch --show-current") == "main"
+    assert await bob.git("ls-remote origin feature/search") == ""
+    await bob.lists("pr list --state merged", "1")
+
+
+async def close_and_reopen(bob, carol):
+    await bob("pr close 2 --comment 'Not yet'")
+    assert await field(bob, 2, "state") == "CLOSED"
+    await bob("pr reopen 2")
+    await bob.lists("pr list", "2")
+
+    await branch(bob, "third")
+    await bob("pr create --fill")
+    for number, method, parents in ((2, "--rebase", 1), (3, "--merge", 2)):
+        await report(bob, await field(bob, number, "headRefOid"), "ci", "success")
+        await carol(f"pr review {number} -a")
+        await bob(f"pr merge {number} {method}")
+        await bob.git("fetch")
+        assert (await field(bob, number, "mergeCommit"))["oid"] == await bob.git(
+            "rev-parse origin/main"
+        )
+        assert len((await bob.git("log -1 --format=%P origin/main")).split()) == parents
+
+    await branch(bob, "fourth")
+    await bob("pr create --fill")
+    await bob("pr close -d fourth")
+    assert await bob.git("ls-remote origin fourth") == ""
+    await bob.lists("pr list --state closed", "1", "2", "3", "4")
+
+
+async def use_other_commands(ada):
+    """These choose their queries by the version in ``/meta``, or by the schema."""
+    await ada.lists("repo list acme --no-archived", "acme/app")
+    await ada("repo edit acme/app --description Second")
+    assert "# app" in await ada("repo view acme/app")
+    await ada("release create v1 -R acme/app --title One --notes Notes")
+    await ada.lists("release list -R acme/app", "One")
+    assert "Notes" in await ada("release view v1 -R acme/app")
+    await ada("repo archive acme/app --yes")
