@@ -5,7 +5,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Literal, NamedTuple
+from typing import Literal, NamedTuple, Protocol
 
 from markupsafe import Markup, escape
 
@@ -15,7 +15,6 @@ from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch
 from node.workers.html.diff_syntax import Side, tokenize
 from node.workers.html.highlighting import Tokens
-from node.workers.html.job import PageJob
 from node.workers.html.word_diff import marked
 from node.workers.jobs import IMAGES
 
@@ -33,6 +32,20 @@ WIDE_FILES_MAX = 20
 
 _TAGS = {"+": "ins", "-": "del", " ": "span"}
 _HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+
+
+class Options(Protocol):
+    """What a viewer has chosen to see of a diff."""
+
+    @property
+    def ignore_spaces(self) -> bool: ...
+
+    @property
+    def file(self) -> int:
+        """The number of the only file to show, or 0."""
+
+    @property
+    def page(self) -> int: ...
 
 
 class Row(NamedTuple):
@@ -74,7 +87,7 @@ class File(ChangedFile):
     @property
     def html(self) -> Markup:
         """The content of the ``pre`` element that shows the rows."""
-        return Markup("".join(_row_html(row, text) for row, text in self.lines))
+        return Markup("".join(row_html(row, text) for row, text in self.lines))
 
     @property
     def sides(self) -> tuple[Side | None, Side | None]:
@@ -124,7 +137,7 @@ class Diff:
         return sum(file.removed for file in self.files)
 
 
-def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
+def between(git: Git, job: Options, old: str, new: str) -> Diff:
     """Raises ``TooMuch``, ``Absent``."""
     spaces = ("-w",) if job.ignore_spaces else ()
     words = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv", *spaces, old, new)
@@ -169,7 +182,7 @@ def between(git: Git, job: PageJob, old: str, new: str) -> Diff:
     return Diff(files, shown, complete, hurried)
 
 
-def _requested(job: PageJob, files: list[File]) -> list[File]:
+def _requested(job: Options, files: list[File]) -> list[File]:
     if job.file > len(files):
         raise Absent("The requested file is not in this diff.")
     if job.file:
@@ -180,12 +193,14 @@ def _requested(job: PageJob, files: list[File]) -> list[File]:
     return files[skipped : skipped + FILES_MAX]
 
 
-def _row_html(row: Row, text: Markup) -> str:
-    """The stylesheet prints the line's number, so that it is not copied with the code."""
+def row_html(row: Row, text: Markup, button: str = "") -> str:
+    """The stylesheet prints the line's number, so that it is not copied with the code.
+    ``button`` is HTML."""
     if row.sign == "@":
         return f'<span class="hunk">{escape(text)}\n</span>'
     tag = _TAGS[row.sign]
-    return f'<{tag} data-o="{row.old or ""}" data-n="{row.new or ""}">{escape(text)}\n</{tag}>'
+    numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
+    return f"<{tag} {numbers}>{button}{escape(text)}\n</{tag}>"
 
 
 def _highlight(git: Git, files: Sequence[File]) -> bool:
@@ -223,7 +238,7 @@ def _decode_rows(file: File) -> None:
         ]
 
 
-def _compare_as_text(git: Git, job: PageJob, file: File, rows_max: int) -> None:
+def _compare_as_text(git: Git, job: Options, file: File, rows_max: int) -> None:
     """Diffs a UTF-16 file by converting it to UTF-8, since git treats UTF-16 as binary.
     Skips large and truly binary files."""
     oids = file.old_oid, file.oid

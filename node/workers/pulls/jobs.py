@@ -2,9 +2,49 @@
 
 from typing import ClassVar, Literal
 
+from msgspec import Struct
+
 from node.pulls.commits import Comparison, Diff, Landing, Moved, Order, Place
 from node.pulls.records import Anchor
 from node.workers.jobs import LIMITS, Job, Result
+
+
+class ShownFile(Struct, frozen=True):
+    """A file of the diff that a reviewer reads. Most fields are those of ``html.diffs.File``."""
+
+    number: int
+    old_path: str
+    path: str
+    mode: str
+    old_oid: str
+    oid: str
+    added: int
+    removed: int
+    binary: bool
+    remark: str
+    encoding: str
+    folded: bool
+    is_pointer: bool
+    """Whether the rows only name the content, as for a submodule or a large file in LFS."""
+    rows: list[str]
+    """Each row as HTML."""
+    left: list[int]
+    right: list[int]
+    """Each row's line in the merge base and in the head, or 0."""
+
+
+class Changes(Struct, frozen=True):
+    """The diff that a reviewer reads. Most fields are those of ``html.diffs.Diff``."""
+
+    file_count: int
+    added: int
+    removed: int
+    shown: list[ShownFile]
+    rows: bool
+    page: int
+    has_next_page: bool
+    obstacle: str = ""
+    """Why this is the whole diff, although only the changes since a review were asked for."""
 
 
 class PullResult(Result):
@@ -15,20 +55,28 @@ class PullResult(Result):
     landing: Landing | None = None
     anchors: tuple[Anchor, ...] = ()
     moved: tuple[Moved | None, ...] = ()
+    changes: Changes | None = None
     refusal: str = ""
 
 
 class PullJob(Job[PullResult], frozen=True, kw_only=True):
-    """``oid`` is the head. For ``anchor``, ``base`` is the merge base."""
+    """``oid`` is the head. For ``anchor`` and ``show``, ``base`` is the merge base."""
 
     result_type: ClassVar = PullResult
-    operation: Literal["compare", "fork", "merge", "anchor", "follow"]
+    operation: Literal["compare", "fork", "merge", "anchor", "follow", "show"]
     base: str
     diffs: tuple[Diff, ...] = ()
     order: Order | None = None
     """Without an order, ``merge`` only assesses."""
     places: tuple[Place, ...] = ()
     anchors: tuple[Anchor, ...] = ()
+    since: Diff | None = None
+    """``show`` leaves out what this reviewed diff already had."""
+    with_buttons: bool = False
+    """Whether each line that can take a comment gets a button."""
+    ignore_spaces: bool = False
+    file: int = 0
+    page: int = 1
 
     def too_large(self) -> PullResult:
         refusal = f"the change is too large for the server, whose limits are {LIMITS}"

@@ -3,18 +3,18 @@
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Comparison
 from node.workers.comparison import merge_bases
-from node.workers.git import Git, TooMuch, Unreadable
+from node.workers.git import Absent, Git, TooMuch, Unreadable
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import types_of, valid
 from node.workers.objects.operations import MESSAGE_LENGTH_MAX, PACK_BYTES_MAX
-from node.workers.pulls import lines, merges
+from node.workers.pulls import changes, lines, merges
 from node.workers.pulls.jobs import PullJob, PullResult
 
 
 def run(git: Git, job: PullJob) -> PullResult:
     try:
         return _answer(git, job)
-    except Refused as refused:
+    except (Refused, Absent) as refused:
         reason = valid(str(refused)[:MESSAGE_LENGTH_MAX]).removesuffix(".")
         return PullResult(refusal=reason, cache_s=0)
     except Unreadable:
@@ -29,6 +29,8 @@ def run(git: Git, job: PullJob) -> PullResult:
 def _answer(git: Git, job: PullJob) -> PullResult:
     if job.operation == "anchor":
         return PullResult(anchors=lines.anchors(git, job.base, job.oid, job.places))
+    if job.operation == "show":
+        return changes.show(git, job)
 
     forks = tuple(map(Oid, merge_bases(git, job.base, job.oid)))
     fork = forks[0] if forks else ""
