@@ -1,13 +1,12 @@
 """Parses git's diff of two commits into rows for a page."""
 
-import re
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Literal, NamedTuple, Protocol
+from typing import Protocol
 
-from markupsafe import Markup, escape
+from markupsafe import Markup
 
 from node.protocol.model.object_format import ObjectFormat, is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
@@ -15,6 +14,7 @@ from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Absent, Git, TooMuch
 from node.workers.html.diff_syntax import Side, tokenize
 from node.workers.html.highlighting import Tokens
+from node.workers.html.rows import Row, row_html, rows_of
 from node.workers.html.word_diff import marked
 from node.workers.jobs import IMAGES
 
@@ -30,9 +30,6 @@ FILES_MAX = 1000
 WIDE_FILES_MAX = 20
 """At most this many binary files in a diff are checked for UTF-16 text."""
 
-_TAGS = {"+": "ins", "-": "del", " ": "span"}
-_HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
-
 
 class Options(Protocol):
     """What a viewer has chosen to see of a diff."""
@@ -46,16 +43,6 @@ class Options(Protocol):
 
     @property
     def page(self) -> int: ...
-
-
-class Row(NamedTuple):
-    """``sign`` is git's prefix: space, +, -, or @ for a note.
-    ``old`` and ``new`` are line numbers, or 0 if absent."""
-
-    sign: Literal[" ", "+", "-", "@"]
-    old: int
-    new: int
-    text: str
 
 
 @dataclass(slots=True)
@@ -193,16 +180,6 @@ def _requested(job: Options, files: list[File]) -> list[File]:
     return files[skipped : skipped + FILES_MAX]
 
 
-def row_html(row: Row, text: Markup, button: str = "") -> str:
-    """The stylesheet prints the line's number, so that it is not copied with the code.
-    ``button`` is HTML."""
-    if row.sign == "@":
-        return f'<span class="hunk">{escape(text)}\n</span>'
-    tag = _TAGS[row.sign]
-    numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
-    return f"<{tag} {numbers}>{button}{escape(text)}\n</{tag}>"
-
-
 def _highlight(git: Git, files: Sequence[File]) -> bool:
     """Gives the files their syntax, the collapsed ones last. Returns whether the time ran out."""
     ordered = sorted(files, key=lambda file: file.folded)
@@ -276,28 +253,4 @@ def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:
-    return ((oids, list(_rows(text.split("\n")))) for oids, text in patches_of(patch))
-
-
-def _rows(lines: list[str]) -> Iterator[Row]:
-    old = 0
-    new = 0
-    for line in lines:
-        sign = line[:1]
-        text = line[1:].removesuffix("\r")
-        if hunk := _HUNK.match(line):
-            old = int(hunk[1])
-            new = int(hunk[2])
-            yield Row("@", 0, 0, line)
-        elif sign == "+":
-            yield Row("+", 0, new, text)
-            new += 1
-        elif sign == "-":
-            yield Row("-", old, 0, text)
-            old += 1
-        elif sign == "\\":
-            yield Row("@", 0, 0, text.strip())
-        else:
-            yield Row(" ", old, new, text)
-            old += 1
-            new += 1
+    return ((oids, list(rows_of(text.split("\n")))) for oids, text in patches_of(patch))

@@ -11,6 +11,7 @@ from node.workers.charsets import visible
 from node.workers.diffs import ChangedFile
 from node.workers.git import SUBMODULE, Git, Unreadable, is_plain
 from node.workers.html import diffs
+from node.workers.html.rows import Row, row_html
 from node.workers.jobs import PARTIAL_CACHE_S
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import types_of, valid
@@ -89,7 +90,7 @@ def _file(file: diffs.File, with_buttons: bool, has_left: bool) -> ShownFile:
     has_name = _sendable(file.path) == file.path and is_plain(file.path)
     with_buttons = with_buttons and has_name and not is_wide
 
-    def button(row: diffs.Row) -> str:
+    def button(row: Row) -> str:
         if not with_buttons or not (row.new or has_left):
             return ""
         place = f"{file.number}R{row.new}" if row.new else f"{file.number}L{row.old}"
@@ -111,7 +112,7 @@ def _file(file: diffs.File, with_buttons: bool, has_left: bool) -> ShownFile:
         encoding=file.encoding,
         folded=file.folded,
         is_pointer=is_in_lfs or SUBMODULE in (file.old_mode, file.mode),
-        rows=[diffs.row_html(row, text, button(row)) for row, text in file.lines],
+        rows=[row_html(row, text, button(row)) for row, text in file.lines],
         left=[row.old if has_left else 0 for row in file.rows],
         right=[row.new for row in file.rows],
     )

@@ -1,0 +1,174 @@
+"""The Files tab: a request's diff, with threads and drafts below their lines."""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
+from functools import partial
+
+from markupsafe import Markup
+
+from api.web import static
+from api.web.forms import UNSENT, SubmittedForm
+from api.web.page_request import Page, PageRequest
+from api.web.pulls import diff_view
+from api.web.pulls.diff_view import DiffView, diff_in
+from api.web.pulls.drafts import Draft, begun_at, drafts_in
+from api.web.pulls.threads import REPLY_FIELD, Thread, threads_of
+from api.web.pulls.viewed import Viewed, pull_page, viewed
+from node.pulls.commits import Diff
+from node.pulls.records import Review, Side
+from node.workers.pulls.jobs import Changes, PullResult, ShownFile
+
+_GONE = "garbage collection has removed the commits of this request"
+_UNRELATED = "the branches have no history in common"
+
+
+@dataclass(slots=True)
+class Part:
+    """Consecutive rows of a file, and what stands below the last of them."""
+
+    rows: Markup = field(default_factory=Markup)
+    threads: list[Thread] = field(default_factory=list)
+    drafts: list[Draft] = field(default_factory=list)
+
+
+class Layout:
+    """Puts threads and drafts below their lines, and keeps the others for the end of the page."""
+
+    def __init__(
+        self, shown: DiffView, changes: Changes | None, threads: list[Thread], drafts: list[Draft]
+    ) -> None:
+        self._shown = shown
+        self._files = {file.path: file for file in changes.shown} if changes else {}
+        self._parts = defaultdict[str, dict[int, Part]](dict)
+        self.other_threads = []
+        self.other_drafts = []
+        for thread in threads:
+            anchor = thread.anchor
+            part = thread.moved and self._part(anchor.path, anchor.side, thread.moved.line)
+            if part:
+                part.threads.append(thread)
+            else:
+                self.other_threads.append(thread)
+        for draft in drafts:
+            is_here = draft.diff == shown.diff
+            part = self._part(draft.path, draft.side, draft.line) if is_here else None
+            if part:
+                part.drafts.append(draft)
+            else:
+                self.other_drafts.append(draft)
+
+    def _part(self, path: str, side: Side, line: int) -> Part | None:
+        file = self._files.get(path)
+        numbers = [] if file is None else file.left if side == "LEFT" else file.right
+        if line not in numbers:
+            return None
+        return self._parts[path].setdefault(numbers.index(line) + 1, Part())
+
+    def is_open(self, file: ShownFile) -> bool:
+        return bool(self._shown.file or not file.folded or self._parts.get(file.path))
+
+    def parts(self, file: ShownFile) -> list[Part]:
+        by_end = {len(file.rows): Part()} | self._parts.get(file.path, {})
+        ends = sorted(by_end)
+        return [
+            replace(by_end[end], rows=Markup("".join(file.rows[start:end])))
+            for start, end in zip([0, *ends], ends, strict=False)
+        ]
+
+
+async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
+    """Shows the page with every text of ``typed``, at the commits that its form has shown."""
+    view = await viewed(req)
+    pull = view.pull
+    fields = typed.fields
+    present = await diff_view.present_diff(req, pull)
+    source = req.request.query_params if "view" in fields or not fields else fields
+    diff = diff_in(source.get("fork", ""), source.get("head", "")) or present
+    shown = diff_view.chosen(req, view, diff or Diff("", pull.head_oid))
+
+    result = PullResult(refusal=_UNRELATED if diff else _GONE)
+    if shown.diff.fork:
+        result = await diff_view.rendered(req, shown, with_buttons=view.viewer.may_comment)
+    changes = result.changes
+    threads = await _threads(req, view, shown)
+    if shown.file and changes:
+        path = changes.shown[0].path
+        threads = [each for each in threads if each.anchor.path == path or fields.get(each.field)]
+    drafts = drafts_in(fields)
+    begun = begun_at(fields.get("at", ""), shown.diff, changes) if changes else None
+    if begun:
+        drafts.setdefault(begun.name, begun)
+
+    answerable = {thread.field for thread in threads}
+    # A refusal has named the present base.
+    base = pull.base if typed.why else fields.get("base", pull.base)
+    layout = Layout(shown, changes, threads, list(drafts.values()))
+    render = partial(
+        pull_page,
+        req,
+        view,
+        "pull_files.html",
+        "files",
+        status=typed.status,
+        typed=typed,
+        shown=shown,
+        present=present,
+        changes=changes,
+        refusal=result.refusal,
+        layout=layout,
+        drafts=drafts,
+        begun=begun.name if begun else "",
+        orphans={
+            name: text
+            for name, text in fields.items()
+            if text and name.startswith(REPLY_FIELD) and name not in answerable
+        },
+        base=base,
+        unreviewed=_earlier_review(view, shown.diff),
+        script=req.root + static.address("review.js"),
+        omissions=_omissions(shown, changes, layout),
+    )
+    return await asyncio.to_thread(render)
+
+
+async def _threads(req: PageRequest, view: Viewed, shown: DiffView) -> list[Thread]:
+    ids = {each.id for each in view.pull.comments if each.kind == "line"}
+    comments = await req.service.pulls.reader.store.comments(req.register, view.stored, ids)
+    return await threads_of(req, view, comments, shown.diff)
+
+
+def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
+    """Returns the viewer's latest review, if that was of another diff."""
+    own = [each for each in view.pull.reviews if view.viewer.wrote(each.author)]
+    return own[-1] if own and Diff(own[-1].fork, own[-1].head) != diff else None
+
+
+def _omissions(
+    shown: DiffView, changes: Changes | None, layout: Layout
+) -> list[tuple[str, Sequence[str]]]:
+    """Lists what a verdict covers although this page does not show it, with the files' paths."""
+    if changes is None:
+        return [("the whole diff", ())]
+    omissions: list[tuple[str, Sequence[str]]] = []
+    if shown.since and not changes.obstacle:
+        omissions.append(("what was already there at the earlier review", ()))
+    if shown.ignore_spaces:
+        omissions.append(("changes of whitespace", ()))
+    if not changes.rows:
+        return [*omissions, ("the lines of all files, which are on pages of their own", ())]
+    if len(changes.shown) < changes.file_count:
+        omissions.append(("all other files", ()))
+
+    files = [file for file in changes.shown if file.oid != file.old_oid]
+    kinds = {
+        "the content of binary files": [file.path for file in files if file.binary],
+        "the content of submodules and of files in LFS": [
+            file.path for file in files if file.is_pointer
+        ],
+        "long files, until you expand them": [
+            file.path for file in files if not layout.is_open(file)
+        ],
+    }
+    return omissions + [(what, paths) for what, paths in kinds.items() if paths]

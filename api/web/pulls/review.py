@@ -1,0 +1,109 @@
+"""Takes the form of the Files tab.
+
+The whole tab is one form, so each button sends every text on the page. The button says which of
+them to write, if any, and the answer shows the others again. A reviewer thus collects comments
+without a script, and without a stored draft.
+"""
+
+from functools import partial
+from typing import cast, get_args
+
+from starlette.responses import Response
+
+from api.web import pull_forms
+from api.web.forms import SubmittedForm, redirect
+from api.web.page_request import Page, PageRequest
+from api.web.pull_forms import PullForm
+from api.web.pulls import diff_view, files, threads
+from api.web.pulls.drafts import drafts_in
+from api.web.pulls.viewed import viewed
+from node.ports.errors import EditRefused
+from node.pulls.commits import Diff
+from node.pulls.records import Verdict
+from node.service.pulls.reviews import NewReview
+from node.service.read.reads import Consistency
+
+
+async def change(req: PageRequest) -> Page | Response:
+    return await pull_forms.submit(req, {"review": _pressed}, files.show)
+
+
+async def _pressed(req: PageRequest, form: PullForm) -> Page | Response:
+    if "verdict" in form.fields:
+        return await _review(req, form)
+    if "single" in form.fields:
+        thread = await _comment(req, form)
+        return await _after_write(req, form, form.get("single"), f"#thread-{thread}")
+    if any(name in form.fields for name in threads.BUTTONS):
+        thread = await threads.answer(req, form)
+        return await _after_write(req, form, f"{threads.REPLY_FIELD}{thread}", f"#thread-{thread}")
+    return await files.show(req, _without(form, form.get("discard")))
+
+
+async def _review(req: PageRequest, form: PullForm) -> Page | Response:
+    diff = _diff_of(form)
+    if form.get("verdict") not in get_args(Verdict) or not form.get("base"):
+        raise pull_forms.invalid()
+    drafts = drafts_in(form.fields)
+    new = NewReview(
+        verdict=cast(Verdict, form.get("verdict")),
+        body=form.get("body"),
+        head=diff.head,
+        fork=diff.fork,
+        base=form.get("base"),
+        comments=[draft.comment for draft in drafts.values()],
+    )
+    number = int(req.parts["number"])
+    reviews = req.service.pulls.reviews
+    done = await form.write(partial(reviews.review, number=number, new=new))
+    left = _without(form, "body", *drafts)
+    if _has_text(left):
+        return await _show_again(req, left)
+    return redirect(f"{req.links.pull(number)}#pullrequestreview-{done.id}")
+
+
+async def _comment(req: PageRequest, form: PullForm) -> int:
+    """Sends one draft without a review, and returns its ID."""
+    draft = drafts_in(form.fields).get(form.get("single"))
+    if draft is None:
+        raise EditRefused("a comment needs a text")
+    comment = partial(
+        req.service.pulls.reviews.comment_on_line,
+        number=int(req.parts["number"]),
+        head=draft.diff.head,
+        new=draft.comment,
+    )
+    return (await form.write(comment)).id
+
+
+async def _after_write(
+    req: PageRequest, form: PullForm, written: str, fragment: str
+) -> Page | Response:
+    """Returns to the same view. A redirect would lose the texts that were not written."""
+    left = _without(form, written)
+    if _has_text(left):
+        return await _show_again(req, left)
+    shown = diff_view.chosen(req, await viewed(req), _diff_of(form))
+    return redirect(shown.link() + fragment)
+
+
+async def _show_again(req: PageRequest, left: SubmittedForm) -> Page:
+    req.found = await req.service.reads.read(req.name, Consistency.LINEARIZABLE)
+    return await files.show(req, left)
+
+
+def _has_text(typed: SubmittedForm) -> bool:
+    return any(text.strip() for name, text in typed.fields.items() if name.startswith("body"))
+
+
+def _diff_of(form: PullForm) -> Diff:
+    """A missing commit must not mean the present one."""
+    diff = diff_view.diff_in(form.get("fork"), form.get("head"))
+    if diff is None:
+        raise pull_forms.invalid()
+    return diff
+
+
+def _without(form: PullForm, *unwanted: str) -> SubmittedForm:
+    kept = {name: text for name, text in form.fields.items() if name not in unwanted}
+    return SubmittedForm(kept)

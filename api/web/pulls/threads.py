@@ -1,0 +1,158 @@
+"""The threads on a request's lines (``pull_threads.html``), and the buttons that answer them."""
+
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from functools import partial
+
+from markupsafe import Markup
+from starlette.responses import Response
+
+from api.web import pull_forms
+from api.web.forms import redirect
+from api.web.page_request import Page, PageRequest
+from api.web.pull_commits import WorkerCommits
+from api.web.pull_forms import PullForm
+from api.web.pulls import texts
+from api.web.pulls.viewed import Viewed
+from node.ports.errors import EditRefused
+from node.protocol.model.ids import Oid
+from node.pulls.commits import Diff, Moved
+from node.pulls.records import Anchor, Comment, Resolution, number_of_id
+from node.workers.charsets import visible
+from node.workers.html.rows import row_html, rows_of
+
+BUTTONS = ("reply", "resolve", "reopen")
+"""The names of a thread's buttons. Their value has the IDs of the thread and of its last
+comment, because the first one may have been deleted."""
+REPLY_FIELD = "body-reply-"
+_ID_LENGTH_MAX = 16
+
+
+@dataclass(frozen=True, slots=True)
+class Thread:
+    comments: Sequence[Comment]
+    texts: Mapping[int, Markup]
+    anchor: Anchor
+    moved: Moved | None
+    """Where its lines are in the diff that the page shows."""
+    resolution: Resolution | None
+    may_resolve: bool
+
+    @property
+    def id(self) -> int:
+        return self.comments[0].thread
+
+    @property
+    def review(self) -> int | None:
+        """The review that began the thread."""
+        return self.comments[0].review
+
+    @property
+    def created_ms(self) -> int:
+        return self.comments[0].created_ms
+
+    @property
+    def is_outdated(self) -> bool:
+        return self.moved is None
+
+    @property
+    def is_resolved(self) -> bool:
+        return self.resolution is not None and self.resolution.is_resolved
+
+    @property
+    def field(self) -> str:
+        """The name of the field for a reply."""
+        return f"{REPLY_FIELD}{self.id}"
+
+    @property
+    def lines(self) -> str:
+        place = self.moved or self.anchor
+        old = "old " if self.anchor.side == "LEFT" else ""
+        if place.start_line:
+            return f"{old}lines {place.start_line} to {place.line}"
+        return f"{old}line {place.line}"
+
+    @property
+    def excerpt(self) -> Markup:
+        """The rows that the first comment was written on."""
+        _, *rows = rows_of(self.anchor.hunk.split("\n"))
+        return Markup("".join(row_html(row, visible(row.text)) for row in rows))
+
+
+async def threads_of(
+    req: PageRequest, view: Viewed, comments: Sequence[Comment], diff: Diff | None = None
+) -> list[Thread]:
+    """Groups the comments on lines, and follows them to ``diff``, or else to the present diff."""
+    groups: dict[int, list[Comment]] = {}
+    anchors: dict[int, Anchor] = {}
+    for comment in comments:
+        if comment.anchor:
+            groups.setdefault(comment.thread, []).append(comment)
+            anchors[comment.thread] = comment.anchor
+    if not groups:
+        return []
+
+    places = await _followed(req, view, list(anchors.values()), diff)
+    bodies = {each.id: each.body for group in groups.values() for each in group}
+    html = await texts.rendered(req, bodies)
+    resolutions = {each.thread: each for each in view.pull.resolutions}
+    viewer = view.viewer
+
+    def may_resolve(first: Comment) -> bool:
+        has_begun = first.id == first.thread and viewer.wrote(first.author)
+        return viewer.may_write or (viewer.may_comment and has_begun)
+
+    return [
+        Thread(group, html, anchors[thread], moved, resolutions.get(thread), may_resolve(group[0]))
+        for (thread, group), moved in zip(groups.items(), places, strict=True)
+    ]
+
+
+async def _followed(
+    req: PageRequest, view: Viewed, anchors: Sequence[Anchor], diff: Diff | None
+) -> Sequence[Moved | None]:
+    """Asks with the merge base, so the answer stays cached when the base branch moves."""
+    commits = WorkerCommits(req)
+    pull = view.pull
+    with suppress(EditRefused):  # the request's commits are gone
+        if diff is None:
+            fork = await commits.fork(req.register, pull.base_oid, pull.head_oid)
+            diff = Diff(fork, pull.head_oid)
+        if diff.fork:
+            return await commits.follow(req.register, Oid(diff.fork), diff.head, anchors)
+    return [None] * len(anchors)
+
+
+async def change(req: PageRequest) -> Page | Response:
+    """Takes the form of one thread in the conversation."""
+    return await pull_forms.submit(req, {"thread": _answer_in_conversation})
+
+
+async def _answer_in_conversation(req: PageRequest, form: PullForm) -> Response:
+    thread = await answer(req, form)
+    return redirect(f"{req.links.pull(int(req.parts['number']))}#thread-{thread}")
+
+
+async def answer(req: PageRequest, form: PullForm) -> int:
+    """Does what a thread's button asks, and returns the thread's ID.
+    Every button first sends the reply that was typed in that thread."""
+    reviews = req.service.pulls.reviews
+    number = int(req.parts["number"])
+    button = next((name for name in BUTTONS if name in form.fields), "")
+    thread, _, last = form.get(button).partition("-")
+    if not (_is_id(thread, number) and _is_id(last, number)):
+        raise pull_forms.invalid()
+
+    body = form.get(REPLY_FIELD + thread)
+    if body.strip() or button == "reply":
+        await form.write(partial(reviews.reply, number=number, to=int(last), body=body))
+    if button != "reply":
+        is_resolved = button == "resolve"
+        await form.write(lambda caller: reviews.resolve(caller, int(last), is_resolved))
+    return int(thread)
+
+
+def _is_id(text: str, number: int) -> bool:
+    is_number = text.isascii() and text.isdigit() and len(text) <= _ID_LENGTH_MAX
+    return is_number and number_of_id(int(text)) == number

@@ -1,0 +1,54 @@
+"""The rows of a diff, and their HTML."""
+
+import re
+from collections.abc import Iterator
+from typing import Literal, NamedTuple
+
+from markupsafe import escape
+
+_TAGS = {"+": "ins", "-": "del", " ": "span"}
+_HUNK = re.compile(r"@@ -(\d+)(?:,\d+)? \+(\d+)")
+
+
+class Row(NamedTuple):
+    """``sign`` is git's prefix: space, +, -, or @ for a note.
+    ``old`` and ``new`` are line numbers, or 0 if absent."""
+
+    sign: Literal[" ", "+", "-", "@"]
+    old: int
+    new: int
+    text: str
+
+
+def rows_of(lines: list[str]) -> Iterator[Row]:
+    old = 0
+    new = 0
+    for line in lines:
+        sign = line[:1]
+        text = line[1:].removesuffix("\r")
+        if hunk := _HUNK.match(line):
+            old = int(hunk[1])
+            new = int(hunk[2])
+            yield Row("@", 0, 0, line)
+        elif sign == "+":
+            yield Row("+", 0, new, text)
+            new += 1
+        elif sign == "-":
+            yield Row("-", old, 0, text)
+            old += 1
+        elif sign == "\\":
+            yield Row("@", 0, 0, text.strip())
+        else:
+            yield Row(" ", old, new, text)
+            old += 1
+            new += 1
+
+
+def row_html(row: Row, text: str, button: str = "") -> str:
+    """The stylesheet prints the line's number, so that it is not copied with the code.
+    ``button`` is HTML."""
+    if row.sign == "@":
+        return f'<span class="hunk">{escape(text)}\n</span>'
+    tag = _TAGS[row.sign]
+    numbers = f'data-o="{row.old or ""}" data-n="{row.new or ""}"'
+    return f"<{tag} {numbers}>{button}{escape(text)}\n</{tag}>"
