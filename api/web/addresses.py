@@ -30,7 +30,7 @@ from api.web import (
 )
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
-from api.web.pulls import conversation
+from api.web.pulls import conversation, files, review, threads
 from node.access.rules import Right
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
@@ -123,6 +123,9 @@ ADDRESSES = (
     _of("/settings/reviews", ADMIN, report.show),
     _of(r"/settings/reviews\.csv", ADMIN, report.download),
     _of(f"{_PULL}/?", FETCH, conversation.show),
+    _of(f"{_PULL}/files", FETCH, files.show),
+    _of(f"{_PULL}/files", READ, review.change, "POST"),
+    _of(f"{_PULL}/threads", READ, threads.change, "POST"),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(
         "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",

@@ -16,7 +16,6 @@ from math import inf
 from typing import Any, NamedTuple, cast
 
 import msgspec
-from msgspec.structs import astuple
 
 from node.common.bounded_dict import LruCache
 from node.common.platform.capacity import Capacity
@@ -260,8 +259,7 @@ async def _result_of(
 
 
 def _weight(job: Job[Any], result: Result) -> int:
-    result_bytes = sum(len(each) for each in astuple(result) if isinstance(each, str | bytes))
-    return ENTRY_BYTES + len(framed(job)) + result_bytes
+    return ENTRY_BYTES + len(framed(job)) + len(framed(result))
 
 
 async def _read_frame(process: Process) -> bytes:

@@ -1,14 +1,14 @@
 """Attaches comments to lines, and follows those lines through later commits."""
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from typing import NamedTuple
 
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Moved, Place
 from node.pulls.records import Anchor, Side
-from node.workers.diffs import NO_MODE, ChangedFile
+from node.workers.diffs import NO_MODE, ChangedFile, patches_of
 from node.workers.git import SUBMODULE, Git, is_plain
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of, types_of
@@ -16,6 +16,8 @@ from node.workers.objects.lookup import content_of, types_of
 CONTEXT_LINES = 4
 """How many lines a comment keeps, beginning with its own and going up."""
 LINE_LENGTH_MAX = 400
+PRELOADED_NAMES_LENGTH_MAX = 32 * 1024
+"""The names are arguments of one process."""
 
 _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _HUNK = re.compile(r"@@ -(\d+)(?:,(\d+))? \+(\d+)(?:,(\d+))? @@")
@@ -44,9 +46,24 @@ class _Diff:
         listing = git.output(*_DIFF, old, new, "-z", "--raw")
         self.files = {file.path: file for file in ChangedFile.parse(listing)}
         self.rows = cache(self._rows)
+        self._patches: dict[tuple[int, str, str], str] = {}
+
+    def preload(self, paths: Iterable[str], context: int) -> None:
+        """Reads many patches with one process. ``patch`` reads those that this leaves out."""
+        files = [self.files[path] for path in dict.fromkeys(paths) if path in self.files]
+        names = dict.fromkeys(name for file in files for name in (file.old_path, file.path))
+        if len(files) < 2 or sum(map(len, names)) > PRELOADED_NAMES_LENGTH_MAX:
+            return
+        words = (*_DIFF, "-p", f"-U{context}", "--full-index", *self._commits, "--", *names)
+        output, is_complete = self._git.limited_output(*words)
+        if is_complete:
+            patches = patches_of(output.decode(errors="replace"))
+            self._patches |= {(context, *oids): text for oids, text in patches}
 
     def patch(self, file: ChangedFile, context: int) -> list[str]:
         """Returns the lines of a file's patch, from its first hunk on."""
+        if preloaded := self._patches.get((context, file.old_oid, file.oid)):
+            return preloaded.split("\n")
         paths = dict.fromkeys((file.old_path, file.path))
         output = self._git.output(*_DIFF, "-p", f"-U{context}", *self._commits, "--", *paths)
         _, begins, rest = output.decode(errors="replace").partition("\n@@ ")
@@ -79,6 +96,7 @@ def _rows_of(patch: Sequence[str]) -> Iterator[_Row]:
 def anchors(git: Git, fork: str, head: str, places: Sequence[Place]) -> tuple[Anchor, ...]:
     """Raises ``Refused`` unless each place is a line of a changed file."""
     diff = _Diff(git, fork, head)
+    diff.preload((place.path for place in places), 3)
     return tuple(_anchor(git, diff, Oid(fork), Oid(head), place) for place in places)
 
 
@@ -140,11 +158,17 @@ def followed(
     """A comment is outdated if one of its lines has changed, if its file has another name, or if
     the commit that it was written on is gone."""
     present = types_of(git, (each.commit for each in anchored))
-    diff_of = cache(lambda old, new: _Diff(git, old, new))
+    paths = [each.path for each in anchored]
+
+    @cache
+    def diff_of(old: str, new: str, context: int) -> _Diff:
+        diff = _Diff(git, old, new)
+        diff.preload(paths, context)
+        return diff
 
     @cache
     def hunks(old: str, new: str, path: str) -> list[tuple[int, int, int]] | None:
-        return _hunks(diff_of(old, new), path) if old != new else []
+        return _hunks(diff_of(old, new, 0), path) if old != new else []
 
     def follow(anchor: Anchor) -> Moved | None:
         if not fork or anchor.commit not in present:
@@ -155,7 +179,7 @@ def followed(
         if shift is None:
             return None
         line = anchor.line + shift
-        row = diff_of(fork, head).row(anchor.path, anchor.side, line)
+        row = diff_of(fork, head, 3).row(anchor.path, anchor.side, line)
         return Moved(line, anchor.start_line and first + shift, row.position if row else None)
 
     return tuple(map(follow, anchored))
