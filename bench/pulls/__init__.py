@@ -1,0 +1,1 @@
+"""Times pull requests, beside Gitea and among many others."""

@@ -1,0 +1,41 @@
+"""What the nodes' processes use."""
+
+import time
+from contextlib import suppress
+
+import psutil
+
+from node.command.local import processes
+from tests.support.cluster.lab import Lab
+from tests.support.waiting import wait
+
+IDLE_CORES = 0.15
+"""Three nodes that use less than this have ended their maintenance."""
+
+
+def node_processes(cluster: Lab) -> list[psutil.Process]:
+    running = [process for node in cluster.nodes if (process := processes.running(node))]
+    assert len(running) == len(cluster.nodes), "a node has died"
+    return running
+
+
+def memory_mb(cluster: Lab) -> list[float]:
+    """Leaves out the workers, which never read a request's record."""
+    return [process.memory_info().rss / 1e6 for process in node_processes(cluster)]
+
+
+def await_idle(cluster: Lab) -> None:
+    def cpu_s() -> float:
+        total = 0.0
+        for node in node_processes(cluster):
+            for process in (node, *node.children(recursive=True)):
+                with suppress(psutil.NoSuchProcess):
+                    total += sum(process.cpu_times()[:4])
+        return total
+
+    def is_idle() -> bool:
+        before = cpu_s()
+        time.sleep(1)
+        return abs(cpu_s() - before) < IDLE_CORES
+
+    wait(is_idle, 120, "the nodes are idle", 0)
