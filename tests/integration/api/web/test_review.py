@@ -1,0 +1,187 @@
+"""A reviewer uses the Files tab without scripts."""
+
+import pytest
+
+from node.workers.html import diffs
+from tests.support.github import WEB
+from tests.support.in_process.site import words
+from tests.support.page_forms import FormPage
+from tests.support.pulls import team, text
+
+FILES = f"/{WEB}/pull/1/files"
+SINCE = "Show the changes since your review"
+SCRIPT = "</textarea><script>alert(1)</script>"
+
+
+@pytest.fixture
+async def t(tmp_path):
+    async with team(tmp_path) as made:
+        await made.site.edit({WEB: {"protect": None}})
+        made.main = await made.tip()
+        yield made
+
+
+async def propose(t, files):
+    """The operator pushes, so that everybody but Bob may approve."""
+    head = await t.site.commit(WEB, files, branch="topic", onto=t.main)
+    await t.open("topic")
+    return head
+
+
+async def files_of(t, name="carol", query=""):
+    visitor = t.site.stranger()
+    await visitor.post("/-/sign-in", {"token": t.tokens[name]})
+    return await FormPage.open(visitor, FILES + query)
+
+
+async def draft(page, line, body, index=0):
+    before = set(page.fields)
+    page = await page.press(f"Comment on {line}", index)
+    (name,) = set(page.fields) - before
+    page.type(name, body)
+    return page
+
+
+async def comments(t):
+    found = await t.bob.get("pulls/1/comments")
+    return [(each["path"], each["side"], each["line"], each["body"]) for each in found]
+
+
+async def test_several_comments_go_with_one_verdict_and_outlast_a_push(t):
+    odd = "a b:%41&<i>.txt"
+    first = await propose(t, {"text": text(l5="five"), odd: "one\n"})
+    page = await draft(await files_of(t), "line 5", SCRIPT)
+    page = await draft(page, "removed line 5", "\nWhy?")
+    page = await draft(page, "line 1", "Odd.")
+    page = await draft(page, "line 6", "Never mind.")
+    assert "<script>alert" not in page.html
+    page = await page.press("Discard", -1)
+    assert await comments(t) == []
+
+    second = await t.site.commit(WEB, {"text": "top\n" + text(l5="five")}, branch="topic")
+    page = await page.press("Ignore whitespace")
+    assert f"not the present diff of the request, but that of {first[:7]}" in page.words
+    page = await page.press("Show the present diff")
+    assert f"Pending comment on text, line 5 of {first[:7]}" in page.words
+    page = await draft(page, "line 1", "Top.", -1)
+    page.type("body", "Some remarks.")
+    for _ in range(2):
+        await page.press("Request changes")
+
+    (review,) = await t.bob.get("pulls/1/reviews")
+    assert (review["state"], review["commit_id"]) == ("CHANGES_REQUESTED", second)
+    assert sorted(await comments(t)) == [
+        (odd, "RIGHT", 1, "Odd."),
+        ("text", "LEFT", 5, "\nWhy?"),
+        ("text", "RIGHT", 1, "Top."),
+        ("text", "RIGHT", 6, SCRIPT),
+    ]
+    page = await files_of(t)
+    assert "five Line 6 carol" in page.words
+    assert "<script>alert" not in page.html
+
+
+async def test_an_approval_is_of_the_diff_that_the_page_has_shown(t):
+    await t.protect(approvals=1)
+    first = await propose(t, {"text": text(l5="five")})
+    page = await files_of(t)
+    await t.site.commit(WEB, {"unseen": "x\n"}, branch="topic")
+    await page.press("Approve")
+    assert f"has changed since carol approved {first[:12]}" in await t.refusal(1)
+
+    page = await files_of(t)
+    await t.branch("other")
+    await t.bob("PATCH", "pulls/1", {"base": "other"})
+    page.type("body", "Fine.")
+    page = await page.press("Approve")
+    assert "the base was changed to other" in page.words
+    assert page.fields["body"] == "Fine."
+
+    page.fields["head"] = ""
+    assert (await page.press("Approve")).status >= 400
+    assert len(await t.bob.get("pulls/1/reviews")) == 1
+
+
+async def test_threads_are_answered_and_resolved_and_stay_readable(t):
+    await propose(t, {"text": text(l5="five")})
+    page = await (await draft(await files_of(t, "rita"), "line 5", "A word?")).press("Send it now")
+    assert "Approve" not in page.labels
+    assert "Resolve" in page.labels
+
+    page = await draft(await files_of(t, "bob"), "line 4", "For later.")
+    page.type("body-reply-", "Yes.")
+    page = await page.press("Resolve")
+    assert "Resolved by bob" in page.words
+    assert [body for *_, body in await comments(t)] == ["A word?", "Yes."]
+    assert [each for name, each in page.fields.items() if "body" in name and each] == ["For later."]
+
+    page.type("body-reply-", "One more.")
+    page = await page.press("Comment")
+    assert "Your review was sent. Your replies were not" in page.words
+    page = await page.press("Unresolve")
+    assert "Resolved" not in page.words
+    assert len(await comments(t)) == 4
+
+    await t.site.commit(WEB, {"text": text(l5="5")}, branch="topic")
+    page = await files_of(t)
+    assert "text, line 5 · Outdated line 3 line 4 line 5 five rita" in page.words
+
+
+async def test_after_a_rebase_only_the_changes_since_the_review_are_shown(t):
+    await propose(t, {"text": text(l5="five"), "dropped": "x\n", "same": "kept\n"})
+    page = await files_of(t)
+    await page.press("Approve")
+    assert SINCE not in (await files_of(t)).labels
+
+    main = await t.site.commit(WEB, {"text": text(l20="base"), "other": "theirs\n"})
+    files = {"text": text(l5="five", l20="base", l35="new"), "same": "kept\n"}
+    await t.site.commit(WEB, files, branch="topic", onto=main)
+    page = await (await files_of(t)).press(SINCE)
+    assert "2 files, +1 −2" in page.words
+    assert "what was already there at the earlier review" in page.words
+    # The old side is no commit, and the request no longer has the dropped file.
+    lines = [each for each in page.labels if each.startswith("Comment on")]
+    assert lines == [f"Comment on line {line}" for line in range(32, 39)]
+    await (await draft(page, "line 35", "New?")).press("Send it now")
+    assert await comments(t) == [("text", "RIGHT", 35, "New?")]
+
+    main = await t.site.commit(WEB, {"text": text(l5="theirs")})
+    await t.site.commit(WEB, {"text": text(l5="ours")}, branch="topic", onto=main)
+    page = await (await files_of(t)).press(SINCE)
+    assert "Merge conflict: text. This is the whole diff." in page.words
+    assert "leaves out" not in page.words
+
+
+async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
+    pointer = f"version https://git-lfs.github.com/spec/v1\noid sha256:{'0' * 64}\nsize 1\n"
+    files = {"blob": b"\0\1", "long": "x\n" * (diffs.FOLDED_ABOVE + 1), b"\xff": "x\n"}
+    await propose(t, files | {"large": pointer})
+
+    def omitted(page):
+        return page.words.partition("leaves out:")[2].partition("Approve")[0]
+
+    assert "binary files: blob" in omitted(await files_of(t))
+    assert "in LFS: large" in omitted(await files_of(t))
+    assert "until you expand them: long" in omitted(await files_of(t))
+    assert "whitespace" in omitted(await files_of(t, query="?w=1"))
+    assert "the whole diff" in omitted(await files_of(t, query="?file=99"))
+    assert "the whole diff" in omitted(await files_of(t, query=f"?fork={t.main}&head={'1' * 40}"))
+
+    head = await t.site.commit(WEB, {"long": "x\n" * (diffs.LINES_MAX + 1)}, branch="topic")
+    page = await files_of(t)
+    assert "the lines of all files" in omitted(page)
+    await t.site.commit(WEB, {"added meanwhile": "x\n"}, branch="topic")
+    page = await page.press("large")
+    assert "all other files" in omitted(page)
+    assert page.fields["head"] == head
+
+
+async def test_a_guest_reads_the_diff_without_any_control(t):
+    await t.site.edit({WEB: {"visibility": "public"}})
+    await propose(t, {"text": text(l5="five")})
+    await t.carol("POST", "pulls/1/comments", {"path": "text", "line": 5, "body": "*Why?*"})
+    answer = await t.site.stranger().get(FILES)
+    assert b"<em>Why?</em>" in answer.body
+    assert "Sign in to review" in words(answer)
+    assert b"<textarea" not in answer.body
+    assert b'name="at"' not in answer.body
