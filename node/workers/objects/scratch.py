@@ -1,7 +1,7 @@
 """Merges trees. Git writes the new objects into a temporary folder, never into the repository."""
 
 import zlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -23,6 +23,10 @@ class Merged(NamedTuple):
     """It is empty if there is a conflict."""
     conflict: str = ""
     """Names the first files that conflict."""
+    paths: Sequence[str] = ()
+    """All files that conflict."""
+    marked_tree: str = ""
+    """The result despite a conflict, with git's markers in those files."""
 
 
 class Scratch:
@@ -48,7 +52,7 @@ class Scratch:
             return Merged(tree)
         # The list may be empty, because git names no file for some folder rename conflicts.
         paths = ", ".join(conflicts[:CONFLICTS_SHOWN])
-        return Merged("", f"Merge conflict: {paths}".removesuffix(": "))
+        return Merged("", f"Merge conflict: {paths}".removesuffix(": "), conflicts, tree)
 
     def apply(self, onto: str, old: str, new: str) -> Merged:
         """Applies the difference between the trees ``old`` and ``new`` to the tree ``onto``.
@@ -59,6 +63,16 @@ class Scratch:
             return Merged(onto)
         fork = self._commit(old)
         return self.merge(self._commit(onto, fork), self._commit(new, fork))
+
+    def restore(self, tree: str, source: str, paths: Sequence[str]) -> str:
+        """Returns ``tree`` with these paths as they are in ``source``."""
+        git = self.git.with_variables(GIT_INDEX_FILE=str(self._folder / "index"))
+        zero = git.object_format.zero
+        removals = "".join(f"0 {zero}\t{path}\0" for path in paths).encode()
+        additions = git.output("ls-tree", "-r", "-z", source, "--", *paths)
+        git.output("read-tree", tree)
+        git.output("update-index", "-z", "--index-info", stdin=removals + additions)
+        return git.output("write-tree").decode().strip()
 
     def _commit(self, tree: str, parent: str = "") -> str:
         link = f"parent {parent}\n" if parent else ""

@@ -2,9 +2,11 @@
 
 For the latter, the reviewed diff is applied to the present merge base, and the result is compared
 with the present head. So nothing appears that only a rebase or a merge of the base has brought.
+A file in which the reviewed diff conflicts with the base shows all of its changes again.
 """
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
+from contextlib import suppress
 
 from node.pulls.commits import Diff
 from node.workers.charsets import visible
@@ -18,6 +20,9 @@ from node.workers.objects.lookup import types_of, valid
 from node.workers.objects.scratch import Scratch, scratch
 from node.workers.pulls.jobs import Changes, PullJob, PullResult, ShownFile
 
+CONFLICTS_MAX = 100
+"""If more files conflict, the whole diff is shown."""
+
 _GONE = "The commit that was reviewed is gone"
 _POINTER = "version https://git-lfs.github.com/spec/"
 
@@ -28,7 +33,7 @@ def show(git: Git, job: PullJob) -> PullResult:
         return _whole(git, job)
     with scratch(git, job.folder) as objects:
         try:
-            reviewed = _replayed(objects, job.since, job.base)
+            reviewed, conflicts = _replayed(objects, job.since, job.base)
         except Refused as refused:
             result = _whole(git, job, valid(str(refused)).removesuffix("."))
             result.cache_s = PARTIAL_CACHE_S  # a missing commit may be pushed again
@@ -38,7 +43,7 @@ def show(git: Git, job: PullJob) -> PullResult:
     listing = git.output("diff-tree", "-r", "-M", "-z", "--raw", job.base, job.oid)
     paths = {file.path for file in ChangedFile.parse(listing)}
     # The old side is no commit of the request, so no comment can belong to its lines.
-    return _result(diff, paths if job.with_buttons else (), has_left=False)
+    return _result(diff, paths if job.with_buttons else (), has_left=False, conflicts=conflicts)
 
 
 def _whole(git: Git, job: PullJob, obstacle: str = "") -> PullResult:
@@ -47,26 +52,36 @@ def _whole(git: Git, job: PullJob, obstacle: str = "") -> PullResult:
     return _result(diff, paths if job.with_buttons else (), has_left=True, obstacle=obstacle)
 
 
-def _replayed(objects: Scratch, reviewed: Diff, fork: str) -> str:
-    """Returns the tree that the reviewed diff makes of ``fork``. Raises ``Refused``."""
+def _replayed(objects: Scratch, reviewed: Diff, fork: str) -> tuple[str, Sequence[str]]:
+    """Returns the tree that the reviewed diff makes of ``fork``, and the files that it leaves
+    unchanged because they conflict. Raises ``Refused``."""
     git = objects.git
     needed = {reviewed.fork, reviewed.head}
     if not reviewed.fork or needed - types_of(git, needed).keys():
         raise Refused(_GONE)
     names = (f"{commit}^{{tree}}" for commit in (fork, reviewed.fork, reviewed.head))
     try:
+        # A collection can remove a commit's files before the commit. This reads those that matter.
+        git.output("diff-tree", "-r", "--shortstat", reviewed.fork, reviewed.head)
         merged = objects.apply(*git.output("rev-parse", *names).decode().split())
-        if not merged.conflict:
-            git.output("diff-tree", "-r", "--shortstat", fork, merged.tree)
-    except Unreadable:  # a collection can remove a commit's files before the commit
+    except Unreadable:
         raise Refused(_GONE) from None
-    if merged.conflict:
-        raise Refused(f"The reviewed changes no longer apply to the base. {merged.conflict}")
-    return merged.tree
+    if not merged.conflict:
+        return merged.tree, ()
+
+    if 0 < len(merged.paths) <= CONFLICTS_MAX:
+        with suppress(Unreadable):  # an index cannot hold every path that a tree can
+            return objects.restore(merged.marked_tree, fork, merged.paths), merged.paths
+    raise Refused(f"The reviewed changes no longer apply to the base. {merged.conflict}")
 
 
 def _result(
-    diff: diffs.Diff, commentable: Container[str], *, has_left: bool, obstacle: str = ""
+    diff: diffs.Diff,
+    commentable: Container[str],
+    *,
+    has_left: bool,
+    obstacle: str = "",
+    conflicts: Sequence[str] = (),
 ) -> PullResult:
     changes = Changes(
         file_count=len(diff.files),
@@ -77,6 +92,7 @@ def _result(
         page=diff.page,
         has_next_page=diff.has_next_page,
         obstacle=obstacle,
+        conflicts=tuple(conflicts),
     )
     result = PullResult(changes=changes)
     if diff.hurried:

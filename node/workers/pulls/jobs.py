@@ -45,6 +45,8 @@ class Changes(Struct, frozen=True):
     has_next_page: bool
     obstacle: str = ""
     """Why this is the whole diff, although only the changes since a review were asked for."""
+    conflicts: tuple[str, ...] = ()
+    """The files that show all of their changes, because the reviewed ones no longer apply."""
 
 
 class PullResult(Result):

@@ -146,10 +146,12 @@ async def test_after_a_rebase_only_the_changes_since_the_review_are_shown(t):
     assert await comments(t) == [("text", "RIGHT", 35, "New?")]
 
     main = await t.site.commit(WEB, {"text": text(l5="theirs")})
-    await t.site.commit(WEB, {"text": text(l5="ours")}, branch="topic", onto=main)
+    files = {"text": text(l5="ours"), "same": "kept\n", "dropped": "x\n"}
+    await t.site.commit(WEB, files, branch="topic", onto=main)
     page = await (await files_of(t)).press(SINCE)
-    assert "Merge conflict: text. This is the whole diff." in page.words
-    assert "leaves out" not in page.words
+    assert "conflict with the base in text, so all changes are shown there" in page.words
+    assert "1 file, +1 −1" in page.words
+    assert "line 4 theirs ours line 6" in page.words
 
 
 async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
