@@ -2,11 +2,16 @@
 
 import pytest
 
+from node.protocol.model.names import RepositoryName
 from node.workers.html import diffs
 from tests.support.github import WEB
+from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A
 from tests.support.in_process.site import words
 from tests.support.page_forms import FormPage
 from tests.support.pulls import team, text
+from tests.support.waiting import until
 
 FILES = f"/{WEB}/pull/1/files"
 SINCE = "Show the changes since your review"
@@ -187,3 +192,25 @@ async def test_a_guest_reads_the_diff_without_any_control(t):
     assert "Sign in to review" in words(answer)
     assert b"<textarea" not in answer.body
     assert b'name="at"' not in answer.body
+
+
+async def test_the_page_says_that_a_reviewed_commit_is_gone(tmp_path):
+    async with team(tmp_path, **SOON) as t:
+        t.main = await t.tip()
+        first = await propose(t, {"text": text(l5="five")})
+        await (await draft(await files_of(t), "line 5", "Why?")).press("Approve")
+        await t.site.commit(WEB, {"text": text(l5="5")}, branch="topic", onto=t.main)
+        replica = await t.site.cluster[A].replica(RepositoryName.parse(WEB))
+        await replica.write_out()
+        await t.ada("POST", f"/repos/{WEB}/sweep", {"now": True})
+
+        def is_swept():
+            folder = t.site.cluster[A].store.path(WEB)
+            listed = git("cat-file", "--batch-all-objects", "--batch-check", cwd=folder)
+            return not replica.register.marked_packs and first.encode() not in listed
+
+        await until(is_swept, 60, every_s=0.1)
+
+        page = await (await files_of(t)).press(SINCE)
+        assert "The commit that was reviewed is gone. This is the whole diff." in page.words
+        assert "Outdated line 3 line 4 line 5 five carol" in page.words
