@@ -18,9 +18,12 @@ class FormPage(HTMLParser):
         self.words = words(answer)
         self.fields = {}
         self.controls = []
+        self._form = {"action": "", "fields": {}}
         self._field = None
+        self._select = None
         self._control = None
         self.feed(self.html.partition("<main")[2].partition("</main>")[0].partition("<template")[0])
+        self._printed = dict(self.fields)
 
     @classmethod
     async def open(cls, visitor, address):
@@ -28,19 +31,29 @@ class FormPage(HTMLParser):
 
     def handle_starttag(self, tag, attrs):
         given = dict(attrs)
-        if tag == "input":
-            self.fields[given["name"]] = given.get("value", "")
+        if tag == "form":
+            self._form = {"action": given.get("action", ""), "fields": {}}
+        elif tag == "input":
+            is_sent = given.get("type") != "checkbox" or "checked" in given
+            self._print(given["name"], given.get("value", "") if is_sent else "")
         elif tag == "textarea":
             self._field = given["name"]
-            self.fields[self._field] = ""
+            self._print(self._field, "")
+        elif tag == "select":
+            self._select = given["name"]
+        elif tag == "option" and ("selected" in given or self._select not in self._form["fields"]):
+            self._print(self._select, given["value"])
         elif tag in ("button", "a"):
-            self._control = given | {"label": given.get("aria-label", "")}
+            self._control = given | {"label": given.get("aria-label", ""), "form": self._form}
             self.controls.append(self._control)
+
+    def _print(self, name, value):
+        self.fields[name] = self._form["fields"][name] = value
 
     def handle_data(self, data):
         if self._field:
-            self.fields[self._field] += data.removeprefix("\n")
-        if self._control:
+            self._print(self._field, self.fields[self._field] + data.removeprefix("\n"))
+        if self._control and "aria-label" not in self._control:
             self._control["label"] += data.strip()
 
     def handle_endtag(self, tag):
@@ -63,9 +76,21 @@ class FormPage(HTMLParser):
         control = [each for each in self.controls if each["label"] == label][index]
         if "href" in control:
             return await self.open(self.visitor, urljoin(self.address, control["href"]))
-        address = urljoin(self.address, control.get("formaction", "")).partition("#")[0]
+        form = control["form"]
+        address = urljoin(self.address, control.get("formaction", form["action"])).partition("#")[0]
+        typed = {
+            name: text for name, text in self.fields.items() if text != self._printed.get(name)
+        }
         pressed = {control["name"]: control.get("value", "")} if "name" in control else {}
-        answer = await self.visitor.post(address, self.fields | pressed)
+        answer = await self.visitor.post(address, form["fields"] | typed | pressed)
         if answer.status == 303:
             return await self.open(self.visitor, answer.headers["location"])
         return FormPage(self.visitor, address, answer)
+
+
+async def visit(team, name, address):
+    """Opens a page as one of the team's accounts, or as a guest."""
+    visitor = team.site.stranger()
+    if name:
+        await visitor.post("/-/sign-in", {"token": team.tokens[name]})
+    return await FormPage.open(visitor, address)

@@ -15,6 +15,7 @@ from api.web.app import Web
 from node.access.rules import Credential
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid
+from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
@@ -200,6 +201,7 @@ class WebSite:
             for ref, found in (
                 await self.service.reads.read(repository, Consistency.LOCAL)
             ).refs.items()
+            if not ref.startswith(PULLS_PREFIX)
         }
         lines = (
             git("for-each-ref", "--format=%(refname) %(objectname)", cwd=client)

@@ -9,7 +9,7 @@ from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import words
-from tests.support.page_forms import FormPage
+from tests.support.page_forms import visit
 from tests.support.pulls import team, text
 from tests.support.waiting import until
 
@@ -34,9 +34,7 @@ async def propose(t, files):
 
 
 async def files_of(t, name="carol", query=""):
-    visitor = t.site.stranger()
-    await visitor.post("/-/sign-in", {"token": t.tokens[name]})
-    return await FormPage.open(visitor, FILES + query)
+    return await visit(t, name, FILES + query)
 
 
 async def draft(page, line, body, index=0):
@@ -184,7 +182,7 @@ async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
 
 
 async def test_a_guest_reads_the_diff_without_any_control(t):
-    await t.site.edit({WEB: {"visibility": "public"}})
+    await t.site.edit({WEB: {"public": True}})
     await propose(t, {"text": text(l5="five")})
     await t.carol("POST", "pulls/1/comments", {"path": "text", "line": 5, "body": "*Why?*"})
     answer = await t.site.stranger().get(FILES)
