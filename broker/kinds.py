@@ -19,6 +19,8 @@ from node.protocol.queries import (
     Locations,
     LockPage,
     LockQuery,
+    PullQuery,
+    PullReport,
     UseQuery,
     UseReport,
 )
@@ -102,6 +104,7 @@ DIRECT_REPLIES = (
     Kind(m.HookCursorPage, "hook-mark-page", 4 * _MIB),
     Kind(m.UploadPage, "upload-page", PAGE_BYTES_MAX),
     Kind(LockPage, "lock-page", 1 * _MIB),
+    Kind(PullReport, "pull-report", 8 * _MIB),
     Kind(FileReport, "file-report", 256 * _KIB),
     Kind(UseReport, "use-report", 256 * _KIB),
 )
@@ -131,6 +134,7 @@ DIRECT_REQUESTS = (
     Kind(m.HookCursors, "hook-marks", 512 * _KIB, ("hook-mark-page",)),
     Kind(m.Uploads, "uploads", 16 * _KIB, ("upload-page",)),
     Kind(LockQuery, "lock-query", 64 * _KIB, ("lock-page",)),
+    Kind(PullQuery, "pull-query", 256 * _KIB, ("pull-report",)),
     Kind(FileQuery, "file-query", 256 * _KIB, ("file-report",)),
     Kind(UseQuery, "use-query", 256 * _KIB, ("use-report",)),
 )

@@ -136,6 +136,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.offboarding import Offboarding
+from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.service import pull_service
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
@@ -240,6 +241,7 @@ class Runtime:
             git=git,
             housekeeping=housekeeping,
             host_keys=adapters.host_keys,
+            open_pulls=self.service.pulls.inbox.local,
         )
         self.messages = PeerMessages(
             self.cluster.peers.outbox,
@@ -988,6 +990,9 @@ def _client_service(
         pulls=pull_service(
             env=env,
             storage=storage,
+            cluster=cluster,
+            replicas=replicas,
+            tasks=base.tasks,
             history=replication.history,
             old_records=replication.old_records,
             reads=reads,
@@ -1114,6 +1119,7 @@ def _peer_service(
     git: GitServices,
     housekeeping: Housekeeping,
     host_keys: HostKeys | None,
+    open_pulls: OpenPulls,
 ) -> PeerService:
     env, storage, cluster, activity = base.parts
     replicas = replication.replicas
@@ -1161,6 +1167,7 @@ def _peer_service(
         copies=placement.copies,
         delegated=DelegatedWrites(env, storage, activity.files, replicas, base.disk, base.tasks),
         directory=git.directory,
+        open_pulls=open_pulls,
         rejoins=RejoinSource(storage, cluster, replicas),
         vouchers=membership.vouchers,
         hooks=placement.hooks,

@@ -12,7 +12,7 @@ overrides both until the list records it (``membership/addresses.py``).
 """
 
 import asyncio
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Collection
 from dataclasses import dataclass
 
 import structlog
@@ -149,6 +149,12 @@ class Nodes:
 
     def members_of(self, region: str) -> tuple[NodeId, ...]:
         return tuple(node for node in self.members if self.region_of(node) == region)
+
+    def may_hold_majority(self, nodes: Collection[NodeId]) -> bool:
+        """Whether placement allows these nodes to be a majority of some repository's voters."""
+        regions = {self.region_of(node) for node in nodes}
+        counts = (self._copies(each if each in self.regions else self.home) for each in regions)
+        return any(len(nodes) > count // 2 for count in counts)
 
     def _copies(self, region: str) -> int:
         active = len(self._candidates[region])

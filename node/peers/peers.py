@@ -81,7 +81,16 @@ from node.protocol.messages import (
 )
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import quorum
-from node.protocol.queries import FileQuery, FileReport, LockPage, LockQuery, UseQuery, UseReport
+from node.protocol.queries import (
+    FileQuery,
+    FileReport,
+    LockPage,
+    LockQuery,
+    PullQuery,
+    PullReport,
+    UseQuery,
+    UseReport,
+)
 from node.protocol.recovery.epochs import JournalEpoch
 from node.protocol.recovery.founding import cluster_id, foreign
 from node.protocol.recovery.incarnations import newest
@@ -388,6 +397,8 @@ class Peers:
     async def request(self, to: NodeId, message: UseQuery, *, timeout_s: float) -> UseReport: ...
     @overload
     async def request(self, to: NodeId, message: LockQuery, *, timeout_s: float) -> LockPage: ...
+    @overload
+    async def request(self, to: NodeId, message: PullQuery, *, timeout_s: float) -> PullReport: ...
     @overload
     async def request(self, to: NodeId, message: FileQuery, *, timeout_s: float) -> FileReport: ...
     @overload

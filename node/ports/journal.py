@@ -346,6 +346,15 @@ class Journal(Protocol):
         """Returns a page of the Git LFS locks of some holders, in all repositories."""
         ...
 
+    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+        """Returns the repositories that have open pull requests, without reading the others.
+        One that is set aside has no voters."""
+        ...
+
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+        """Like ``with_open_pulls``, but returns those of the given repositories that have a row."""
+        ...
+
     async def recent(self, limit: int) -> Sequence[Committed]:
         """Returns the most recent changes across all repositories, newest first."""
         ...

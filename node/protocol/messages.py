@@ -34,6 +34,8 @@ from node.protocol.queries import (
     Locations,
     LockPage,
     LockQuery,
+    PullQuery,
+    PullReport,
     UseQuery,
     UseReport,
 )
@@ -1099,6 +1101,7 @@ DirectRequest = (
     | Uploads
     | UseQuery
     | LockQuery
+    | PullQuery
     | FileQuery
 )
 DirectReply = (
@@ -1123,6 +1126,7 @@ DirectReply = (
     | UploadPage
     | UseReport
     | LockPage
+    | PullReport
     | FileReport
 )
 Message = TransportRequest | TransportReply | DirectRequest | DirectReply

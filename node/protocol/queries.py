@@ -1,13 +1,13 @@
 """Queries outside consensus, and their replies.
 
 Those about repositories that the sender might not store itself (N3) require cluster level 2. Those
-for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4. The
-one for large files requires level 8.
+for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4. Those
+for large files and for pull requests require level 8.
 """
 
 from dataclasses import dataclass
 
-from node.protocol.model.ids import Digest, Position, RefName, RepoId
+from node.protocol.model.ids import Digest, Oid, Position, RefName, RepoId
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.names import check_repo_id
 from node.protocol.model.quorum import VoterSet
@@ -16,6 +16,8 @@ LOCATIONS_MAX = 512
 HOLDERS_MAX = LOCKS_PAGE_MAX = 200
 CREDENTIALS_MAX = 1000
 FILES_MAX = 1000
+PULLS_MAX = 200
+"""How many requests a reply has of an author, and how many of a reviewer."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -141,3 +143,73 @@ class FileReport:
     held: tuple[Digest, ...]
     damaged: tuple[Digest, ...]
     """The files of which the node may recently have sent damaged bytes (L9)."""
+
+
+@dataclass(frozen=True, slots=True)
+class PullQuery:
+    """Asks for the open pull requests of an author, and for those that wait for a reviewer.
+    Either name may be empty."""
+
+    reader: str
+    """The holder of the client's credential. The reply has only repositories that it may read."""
+    author: str
+    reviewer: str
+    access_version: int
+    """The receiver applies names and rights that are at least this new."""
+    repositories: tuple[RepoId, ...] = ()
+    """If set, the reply has only these repositories, and has them even if no request matches."""
+
+    def __post_init__(self) -> None:
+        if len(self.repositories) > LOCATIONS_MAX:
+            raise ValueError(f"a query can name at most {LOCATIONS_MAX} repositories")
+        for repository in self.repositories:
+            check_repo_id(repository)
+
+
+@dataclass(frozen=True, slots=True)
+class StandingVerdict:
+    """A reviewer's latest approval or request for changes, which has not been dismissed."""
+
+    author: str
+    approves: bool
+    head: Oid
+
+
+@dataclass(frozen=True, slots=True)
+class OpenPull:
+    """What a list shows of an open pull request. Accounts may have former names."""
+
+    number: int
+    title: str
+    author: str
+    head: str
+    base: str
+    head_oid: Oid
+    draft: bool
+    created_ms: int
+    updated_ms: int
+    comment_count: int
+    reviewers: tuple[str, ...]
+    verdicts: tuple[StandingVerdict, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class CopyPulls:
+    """The matching requests in one voter's copy of a repository, which may be behind."""
+
+    repository: RepoId
+    version: int
+    voters: VoterSet
+    pulls: tuple[OpenPull, ...]
+
+
+@dataclass(frozen=True, slots=True)
+class PullReport:
+    """The reply to ``PullQuery``, with the most recently updated requests. It has one more than
+    ``PULLS_MAX`` of a kind if there are more."""
+
+    copies: tuple[CopyPulls, ...]
+    unread: tuple[RepoId, ...]
+    """The repositories whose requests the node could not read in time."""
+    is_partial: bool
+    """Whether the node has left out further repositories."""

@@ -54,6 +54,7 @@ VISITS = {
     "restore": Visit(f"/ada/web/restore?ref=refs/heads/topic&to={'1' * 40}", "force push"),
     "push": Visit("/-/push/{push}", "committed"),
     "new": Visit("/-/new", "Default branch"),
+    "inbox": Visit("/-/pulls", "Waiting for you"),
     "trash": Visit("/-/trash", "ada/old"),
     "account": Visit("/-/account", "laptop"),
     "settings": Visit("/ada/web/settings", "Protected branches"),

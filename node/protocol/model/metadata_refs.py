@@ -25,6 +25,8 @@ STATUSES_PREFIX = f"{METADATA_PREFIX}statuses/"
 RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
 TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
 PULLS_PREFIX = f"{METADATA_PREFIX}pulls/"
+OPEN_PULLS_PREFIX = f"{PULLS_PREFIX}open/"
+"""A repository has refs with this prefix only while it has an open request."""
 RESTORE_OPTION = b"restore-metadata"
 """The push option that lets ``gitquorum restore`` create metadata refs.
 Only a cluster admin may use the option."""

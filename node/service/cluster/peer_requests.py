@@ -40,11 +40,12 @@ from node.protocol.messages import (
     Uploads,
 )
 from node.protocol.model.ids import NodeId
-from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, UseQuery
+from node.protocol.queries import FileQuery, Latest, Locate, LockQuery, PullQuery, UseQuery
 from node.service.cluster.delegated import DelegatedWrites
 from node.service.cluster.peer_heartbeats import PeerHeartbeats
 from node.service.cluster.peer_history import PeerHistory
 from node.service.cluster.peer_transfers import PeerTransfers
+from node.service.pulls.open_pulls import OpenPulls
 from node.service.read.directory import Directory
 from node.service.sick_network import SickNetwork
 
@@ -61,6 +62,7 @@ class PeerService:
     copies: IncomingCopies
     delegated: DelegatedWrites
     directory: Directory
+    open_pulls: OpenPulls
     rejoins: RejoinSource
     vouchers: Vouchers
     hooks: Sender
@@ -104,6 +106,8 @@ class PeerService:
                 return await self.transfers.files.report(files)
             case Locate() | Latest():
                 return await self.directory.answer(message)
+            case PullQuery():
+                return await self.open_pulls.report(message)
             case Transaction(txn):
                 return await self.history.transaction(txn)
             case PushQuery():

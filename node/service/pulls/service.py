@@ -2,14 +2,18 @@
 
 from dataclasses import dataclass
 
+from node.common.tasks import Tasks
 from node.replica.history import HistoryReader
 from node.replica.old_records import OldRecords
-from node.replica.parts import Environment, Storage
+from node.replica.parts import ClusterView, Environment, Storage
+from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
+from node.service.pulls.inbox import Inbox
 from node.service.pulls.merging import Merges
+from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader
 from node.service.pulls.report import ReviewReport
@@ -31,11 +35,15 @@ class PullService:
     reviews: Reviews
     merges: Merges
     report: ReviewReport
+    inbox: Inbox
 
 
 def pull_service(
     env: Environment,
     storage: Storage,
+    cluster: ClusterView,
+    replicas: Replicas,
+    tasks: Tasks,
     history: HistoryReader,
     old_records: OldRecords,
     reads: Reads,
@@ -49,6 +57,7 @@ def pull_service(
     statuses = RequiredStatuses(reads, metadata, access)
     reader = PullReader(store, pushers, statuses, access)
     writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
+    open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(
         reader=reader,
         advice=Advice(storage.journal, reader, access),
@@ -56,4 +65,5 @@ def pull_service(
         reviews=Reviews(store, writer, access),
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
+        inbox=Inbox(storage.journal.levels, cluster, open_pulls, access, reads.limiter),
     )

@@ -7,7 +7,8 @@
 Everything is a commit whose message holds JSON. An index has its requests as parents, and a request
 its comments. No commit has its predecessor as a parent, so a replaced text is unreachable at once.
 Commits are read one by one and on demand, so an operation never reads requests that it does not
-concern, and the open ones are found without the closed ones.
+concern, and the open ones are found without the closed ones. An empty index of open requests has no
+ref, so the journal finds the repositories that have any.
 """
 
 import asyncio
@@ -21,7 +22,7 @@ from node.common.bounded_dict import LruCache
 from node.ports.errors import EditRefused
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.register import Register
 from node.pulls.edits import Edited
 from node.pulls.errors import PullAbsent
@@ -43,7 +44,7 @@ _BYTES_PER_PARENT = 130
 """With these, the cache estimates the memory of a decoded commit."""
 
 COUNTER_REF = RefName(f"{PULLS_PREFIX}counter")
-OPEN_REFS = tuple(RefName(f"{PULLS_PREFIX}open/{each:x}") for each in range(OPEN_INDEXES))
+OPEN_REFS = tuple(RefName(f"{OPEN_PULLS_PREFIX}{each:x}") for each in range(OPEN_INDEXES))
 CLOSED_REFS = tuple(RefName(f"{PULLS_PREFIX}closed/{each:02x}") for each in range(CLOSED_INDEXES))
 
 Value = TypeVar("Value")
@@ -135,6 +136,7 @@ class PullStore:
         """Builds the updates that replace a record, a counter or both. Raises ``EditRefused``."""
         writer = _Writer(PackBuilder(register.object_format, now_ms))
         tips = {}
+        emptied = []
         if counter:
             tips[COUNTER_REF] = writer.commit(counter, ())
         if edited:
@@ -143,13 +145,19 @@ class PullStore:
             for ref in {_ref_of(pull), _ref_of(before.pull if before else pull)}:
                 entries = await self.entries(register, [ref])
                 kept = [each for each in entries if each.summary.number != pull.number]
-                tips[ref] = writer.index([*kept, new] if ref == _ref_of(pull) else kept)
+                if ref == _ref_of(pull):
+                    tips[ref] = writer.index([*kept, new])
+                elif kept or ref in CLOSED_REFS:
+                    tips[ref] = writer.index(kept)
+                else:
+                    emptied.append(ref)
 
         refs = register.refs
         updates = tuple(
             RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
             for ref, tip in tips.items()
         )
+        updates += tuple(RefUpdate(ref, refs[ref].oid, ZERO_OID) for ref in emptied)
         if writer.size_bytes <= LOOP_BYTES_MAX:
             packed = writer.builder.finish(tips.values())
         else:

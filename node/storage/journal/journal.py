@@ -501,6 +501,12 @@ class SqliteJournal:
     async def locks(self, query: LockQuery) -> Sequence[tuple[RepoId, Lock]]:
         return await self._query_history(lambda db: reads.held_locks(db, query))
 
+    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+        return await self._query_history(lambda db: reads.with_open_pulls(db, limit))
+
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+        return await self._query_history(lambda db: reads.held_among(db, repositories))
+
     async def recent(self, limit: int) -> Sequence[Committed]:
         return await self._query_history(lambda db: reads.recent(db, limit))
 

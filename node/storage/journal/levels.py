@@ -27,6 +27,11 @@ class FormatChange(NamedTuple):
     statements: tuple[str, ...] = ()
 
 
+IS_OPEN_PULLS_REF = (
+    "name > 'refs/home/metadata/pulls/open/' AND name < 'refs/home/metadata/pulls/open0'"
+)
+"""Part of format 20. SQLite uses that format's index only for a query with the same condition."""
+
 FORMATS = {
     10: FormatChange(LOWEST),
     11: FormatChange(
@@ -63,6 +68,9 @@ FORMATS = {
     17: FormatChange(6),
     18: FormatChange(7),
     19: FormatChange(8),
+    20: FormatChange(
+        8, (f"CREATE INDEX refs_of_open_pulls ON refs (repository) WHERE {IS_OPEN_PULLS_REF}",)
+    ),
 }
 
 

@@ -30,6 +30,7 @@ from node.storage.journal.codec import (
     read_transaction,
     read_voters,
 )
+from node.storage.journal.levels import IS_OPEN_PULLS_REF
 from node.storage.journal.tables import versions
 from node.storage.journal.tables.departures import SEQUENCE, departure
 from node.storage.journal.tables.rows import (
@@ -214,6 +215,15 @@ def held(db: sqlite3.Connection, after: str, limit: int) -> list[Held]:
     return [_held(*row) for row in db.execute(_READ_HELD, (after, limit))]
 
 
+def with_open_pulls(db: sqlite3.Connection, limit: int) -> list[Held]:
+    return [_held(*row) for row in db.execute(_READ_WITH_OPEN_PULLS, (limit,))]
+
+
+def held_among(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[Held]:
+    query = f"SELECT {_HELD_IN_SERVICE} WHERE repository {AMONG}"
+    return [_held(*row) for row in db.execute(query, among(repositories))]
+
+
 def without_history(db: sqlite3.Connection, repositories: Sequence[RepoId]) -> list[RepoId]:
     query = (
         "SELECT repository FROM registers "
@@ -337,3 +347,9 @@ _READ_CHANGED = (
     f"SELECT sequence, {_HELD} WHERE sequence > ? AND version >= ? ORDER BY sequence LIMIT ?"
 )
 _READ_HELD = f"SELECT {_HELD} WHERE repository > ? ORDER BY repository LIMIT ?"
+_HELD_IN_SERVICE = (
+    "repository, version, digest, IIF(aside = '', voters, NULL), present FROM registers"
+)
+_READ_WITH_OPEN_PULLS = f"""
+    SELECT {_HELD_IN_SERVICE}
+    WHERE repository IN (SELECT repository FROM refs WHERE {IS_OPEN_PULLS_REF}) LIMIT ?"""

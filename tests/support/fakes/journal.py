@@ -39,6 +39,7 @@ from node.protocol.model.certificate import Certificate
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Ballot, NodeId, Position, RepoId, TxnId
 from node.protocol.model.lfs import NO_FILES, NO_LOCKS, Lock
+from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.refs import EMPTY
 from node.protocol.model.register import NO_PACKS, Register
@@ -438,6 +439,23 @@ class MemoryJournal:
             (key, lock.path): (key, lock) for key, lock in every if lock.holder in query.holders
         }
         return [found[each] for each in sorted(found) if each > query.after][:LOCKS_PAGE_MAX]
+
+    async def with_open_pulls(self, limit: int) -> Sequence[Held]:
+        self._read_history()
+        found = [
+            name
+            for name, row in sorted(self._rows.items())
+            if row.register and OPEN_PULLS_PREFIX.removesuffix("/") in row.register.refs.folders
+        ]
+        return await self.held_among(found[:limit])
+
+    async def held_among(self, repositories: Sequence[RepoId]) -> Sequence[Held]:
+        self._read_history()
+        return [
+            self._held(name)._replace(voters=None) if self._rows[name].aside else self._held(name)
+            for name in repositories
+            if name in self._rows
+        ]
 
     async def recent(self, limit: int) -> Sequence[Committed]:
         """Returns recent changes, sorted by time.

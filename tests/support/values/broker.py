@@ -84,6 +84,7 @@ from node.protocol.model.ids import (
 from node.protocol.model.lfs import LargeFile, Lock
 from node.protocol.model.quorum import VoterSet
 from node.protocol.queries import (
+    CopyPulls,
     FileQuery,
     FileReport,
     Latest,
@@ -93,6 +94,10 @@ from node.protocol.queries import (
     Locations,
     LockPage,
     LockQuery,
+    OpenPull,
+    PullQuery,
+    PullReport,
+    StandingVerdict,
     UseQuery,
     UseReport,
 )
@@ -176,6 +181,10 @@ CREATION = Change(
 )
 
 EPOCH = JournalEpoch(1, "journal", 3, "boot id", 40)
+VETO = StandingVerdict("carol", False, Oid("1" * 40))
+OPEN_PULL = OpenPull(
+    3, "Add it", "ada", "topic", "main", Oid("2" * 40), False, 5, 6, 1, ("bob",), (VETO,)
+)
 
 EVERY_KIND: tuple[Message, ...] = (
     claim(),
@@ -280,6 +289,8 @@ EVERY_KIND: tuple[Message, ...] = (
     PushReport(True, 7, 3),
     LockQuery(("ada",), (REPO, "a.psd")),
     LockPage(((REPO, Lock("tx-1", "b.psd", "ada", 5)),)),
+    PullQuery("ada", "ada", "bob", 7, (REPO,)),
+    PullReport((CopyPulls(REPO, 7, VOTERS, (OPEN_PULL,)),), (REPO,), True),
     FileQuery((LargeFile(PACK.sha256, 48_000_000),)),
     FileReport((PACK.sha256,), ()),
     UseQuery((PACK.sha256,)),

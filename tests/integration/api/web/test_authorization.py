@@ -52,6 +52,7 @@ OF_THE_SITE = (
     "/acme",
     "/-/sign-in",
     "/-/new",
+    "/-/pulls",
     "/-/trash",
     "/-/account",
     "/-/cluster",
