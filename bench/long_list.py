@@ -61,13 +61,13 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         everyone = [NodeId(node.id) for node in cluster.nodes]
         models = dict[VoterSet, str]()
         for name in (f"bench/model-{number}" for number in count()):
-            voters = _placed(name, everyone)
+            voters = placed_on(name, everyone)
             if voters not in models:
                 models[voters] = cluster.create(name)
             if len(models) == len(everyone):
                 break
         write = partial(
-            _add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n")
+            add_repositories, options.names, options.repositories, models, commit(ZERO, "idle\n")
         )
         while_stopped(cluster, sys.executable, write)
         settle(cluster)
@@ -123,11 +123,11 @@ def rejoin(options: argparse.Namespace) -> dict[str, object]:
         return figures
 
 
-def _placed(name: str, everyone: list[NodeId]) -> VoterSet:
+def placed_on(name: str, everyone: list[NodeId]) -> VoterSet:
     return VoterSet.of(place(name, map(Candidate, everyone), 3))
 
 
-def _add_repositories(
+def add_repositories(
     names: int,
     repositories: int,
     models: dict[VoterSet, str],
@@ -141,7 +141,7 @@ def _add_repositories(
     config = Config.from_file(file)
     keys = keys_of(configs)
     everyone = [each.me for each in configs]
-    placed = [_placed(name_of(number), everyone) for number in range(repositories)]
+    placed = [placed_on(name_of(number), everyone) for number in range(repositories)]
     staying = VoterSet.of(node for number, node in enumerate(everyone, 1) if number != DRAINED)
 
     def like(number: int) -> str:

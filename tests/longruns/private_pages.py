@@ -10,7 +10,6 @@ script prints the response times of correct and wrong guesses.
 """
 
 import argparse
-import gzip
 import re
 import secrets
 import statistics
@@ -20,17 +19,16 @@ from collections import defaultdict
 from collections.abc import Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
-from dataclasses import dataclass, field, replace
-from html import unescape
-from http.client import HTTPConnection
+from dataclasses import dataclass, field
 from itertools import count
 from threading import Event
-from urllib.parse import unquote, urlencode, urlsplit
+from urllib.parse import unquote
 
 from api.web import addresses
 from node.client.rest import request
 from node.command.drill.push import ZERO, Fate, commit
 from tests.support.cluster.lab import Lab, lab, machine
+from tests.support.cluster.visitor import Browser, Got
 from tests.support.waiting import wait
 
 PER_S = 55
@@ -53,6 +51,7 @@ OF_THE_SITE = (
     "/-/sign-in",
     "/-/account",
     "/-/new",
+    "/-/pulls",
     "/-/trash",
     "/-/none",
     "/-/help",
@@ -87,74 +86,6 @@ OF_A_REPOSITORY = (
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
 )
-
-
-@dataclass(frozen=True)
-class Got:
-    status: int
-    headers: Mapping[str, str]
-    body: bytes
-    took_s: float
-
-    @property
-    def words(self) -> str:
-        html = re.sub(r"<template.*?</template>", "", self.body.decode(), flags=re.DOTALL)
-        return " ".join(unescape(re.sub(r"<[^>]*>", " ", html)).split())
-
-    @property
-    def stable(self) -> object:
-        """The response without the headers that differ between any two responses."""
-        return (
-            self.status,
-            self.body,
-            {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")},
-        )
-
-    def without(self, txn: str) -> "Got":
-        """Returns this response with the transaction ID masked, because some pages echo the
-        requested ID."""
-        headers = {
-            name: value
-            for name, value in self.headers.items()
-            if name not in ("etag", "content-length")
-        }
-        return replace(self, headers=headers, body=self.body.replace(txn.encode(), b"ID"))
-
-
-class Browser:
-    """A web client, which signs in at node 1 if it is given a token."""
-
-    def __init__(self, cluster: Lab, token: str = "") -> None:
-        self._cluster = cluster
-        self._cookie = ""
-        if token:
-            self._cookie = (
-                self.get(1, "/-/sign-in", {"token": token}).headers["set-cookie"].partition(";")[0]
-            )
-
-    def get(self, node: int, path: str, form: Mapping[str, str] | None = None) -> Got:
-        url = self._cluster.node(node).url
-        began_at = time.monotonic()
-        headers = {
-            "Accept": "text/html",
-            "Accept-Encoding": "gzip",
-            "Cookie": self._cookie,
-            "Origin": url,
-        }
-        with closing(HTTPConnection(urlsplit(url).netloc, timeout=60)) as connection:
-            connection.request(
-                "POST" if form else "GET", path, urlencode(form) if form else None, headers
-            )
-            answer = connection.getresponse()
-            body = answer.read()
-            took_s = time.monotonic() - began_at
-        body = gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
-        return Got(
-            answer.status,
-            {name.lower(): value for name, value in answer.getheaders()},
-            body,
-            took_s,
-        )
 
 
 def account(cluster: Lab, name: str, *, admin: bool = False) -> Browser:

@@ -9,8 +9,9 @@ import pytest
 
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, commit
-from tests.longruns.private_pages import PUBLIC, Browser, watch
+from tests.longruns.private_pages import PUBLIC, watch
 from tests.support.cluster.lab import Lab, lab
+from tests.support.cluster.visitor import Browser
 from tests.support.waiting import wait
 
 pytestmark = pytest.mark.cluster
