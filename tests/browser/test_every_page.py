@@ -12,7 +12,7 @@ import pytest
 from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, contents, downloads, releases, sign_in
+from api.web import addresses, contents, downloads, releases, report, sign_in
 from tests.browser.chromium import tab
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
@@ -58,6 +58,7 @@ VISITS = {
     "trash": Visit("/-/trash", "ada/old"),
     "account": Visit("/-/account", "laptop"),
     "settings": Visit("/ada/web/settings", "Protected branches"),
+    "report": Visit("/ada/web/settings/reviews", "plain push"),
     "accounts": Visit("/-/admin/accounts", "cluster admin"),
     "an account": Visit("/-/admin/accounts/ada", "laptop"),
     "groups": Visit("/-/admin/groups", "2 members"),
@@ -172,7 +173,7 @@ def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) ->
 
 
 def test_the_tests_visit_every_page_route() -> None:
-    files = {downloads.raw, downloads.patch, downloads.archive, releases.asset}
+    files = {downloads.raw, downloads.patch, downloads.archive, releases.asset, report.download}
     showing = {
         each for each in addresses.ADDRESSES if each.method == "GET" and each.answer not in files
     }

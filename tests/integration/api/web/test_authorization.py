@@ -43,7 +43,12 @@ SIGNED_IN = {
     "/blame/main:README.md": 200,
 }
 """The additional pages that a signed-in reader may see."""
-ADMINS = {"/settings": 200, f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200}
+ADMINS = {
+    "/settings": 200,
+    "/settings/reviews": 200,
+    "/settings/reviews.csv": 200,
+    f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200,
+}
 
 OF_A_REPOSITORY = OPEN | SIGNED_IN | ADMINS
 OF_THE_SITE = (

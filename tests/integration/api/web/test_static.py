@@ -78,7 +78,12 @@ async def test_a_first_visit_downloads_at_most_40_kb(tmp_path: Path) -> None:
             r'<(?:link [^>]*href|\w+ [^>]*src)="([^"]*)"', (await ada.get("/ada/web")).body.decode()
         )
         answers = [await ada.get(path, Accept_Encoding="gzip") for path in ("/ada/web", *loaded)]
-    assert sorted(path.rpartition("/")[2] for path in loaded) == ["icon.svg", "page.css", "page.js"]
+    assert sorted(path.rpartition("/")[2] for path in loaded) == [
+        "drafts.js",
+        "icon.svg",
+        "page.css",
+        "page.js",
+    ]
     assert not re.search(r"@import|url\(", STYLE)
     assert {answer.status for answer in answers} == {200}
     assert sum(len(answer.body) for answer in answers) <= 40_000
