@@ -22,10 +22,9 @@ import tempfile
 import time
 from pathlib import Path
 
-from bench.pulls.pages import pages_against_gitea
-
 from bench.github_api import COMMITS
 from bench.pulls.operations import against_gitea
+from bench.pulls.pages import pages_against_gitea
 from bench.pulls.seeds import AUTHOR, REVIEWER
 from bench.pulls.servers import AT_ONCE, WARM_UP, Source
 from bench.pulls.size import FEW, against_few
