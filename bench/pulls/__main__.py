@@ -43,7 +43,7 @@ def main() -> int:
     parser.add_argument("--broker", default="direct")
     parser.add_argument("--only", choices=PARTS, help="runs one part")
     parser.add_argument("--gitea-rounds", type=int, default=12)
-    parser.add_argument("--page-rounds", type=int, default=5)
+    parser.add_argument("--page-rounds", type=int, default=3)
     parser.add_argument("--rounds", type=int, default=30, help="of the part size")
     parser.add_argument("--open", type=int, default=500, help="requests of the large repository")
     parser.add_argument("--closed", type=int, default=20_000)

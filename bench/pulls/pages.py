@@ -3,7 +3,7 @@
 Each round makes a new request with other contents and texts, so a first view finds nothing of it in
 a cache. One node takes the writes, and each of the others shows one of the two pages. The time is
 that of the whole HTML for the signed-in reviewer, without a conditional request. Each answer must
-have every comment, and the diff every file.
+have every comment, and the diff every file. Three quarters of the comments are on lines.
 """
 
 import re
@@ -12,6 +12,7 @@ import time
 from collections import defaultdict
 from collections.abc import Mapping
 from http.cookies import SimpleCookie
+from itertools import product
 from typing import NamedTuple
 
 import urllib3
@@ -24,15 +25,13 @@ from tests.support.cluster.gitea import gitea
 from tests.support.cluster.lab import Lab
 
 FILES = 100
+WARM_UP_FILES = 10
 FUNCTIONS = 25
 """A file has so many functions, each with six lines."""
 CHANGED = (4, 12, 20)
 """The functions in which two lines change."""
-REVIEWS = (100, 50)
-"""How many comments on lines each review brings. The others are in the conversation."""
-COMMENTS = 200
-REPEATS = 3
 RATIO_MAX = 0.5
+VIEWS = ("first view", "again")
 TABS = {"conversation": "", "files": "/files"}
 
 _REMARK = re.compile(rb"Remark (\d+) ")
@@ -88,8 +87,9 @@ class Site(NamedTuple):
 
 
 def pages_against_gitea(cluster: Lab, source: Source, program: str, rounds: int) -> list[Figure]:
-    """The first round is a warm-up."""
-    heads = [_branches(source, number) for number in range(1 + rounds)]
+    """The first round is a warm-up. It is small, because Gitea needs half a minute for another."""
+    sizes = [WARM_UP_FILES, *[FILES] * rounds]
+    heads = [_branches(source, number, files) for number, files in enumerate(sizes)]
     writer, *readers = (node.url for node in cluster.nodes)
     tokens = {each: f"{each}-all" for each in (AUTHOR, REVIEWER)}
     ms = defaultdict[tuple[str, str], list[float]](list)
@@ -110,15 +110,17 @@ def pages_against_gitea(cluster: Lab, source: Source, program: str, rounds: int)
             site.repository.push(source, "refs/heads/wide/*")
             site.repository.protect()
 
-        for number, head in enumerate(heads):
-            paths = {name: _discuss(site.repository, number, head) for name, site in sites.items()}
+        for number, (head, files) in enumerate(zip(heads, sizes, strict=True)):
+            paths = {
+                name: _discuss(site.repository, number, head, files) for name, site in sites.items()
+            }
             time.sleep(GITEA_QUIET_S)
             await_idle(cluster)
-            for tab, view in _views():
+            for tab, view in product(TABS, VIEWS):
                 for name in sorted(sites, reverse=bool(number % 2)):
                     site = sites[name]
                     took_ms, page = site.browser.read(site.urls[tab] + paths[name] + TABS[tab])
-                    _check(tab, page)
+                    _check(tab, page, files)
                     if number:
                         ms[name, f"{tab}, {view}"].append(took_ms)
     return [
@@ -132,18 +134,14 @@ def pages_against_gitea(cluster: Lab, source: Source, program: str, rounds: int)
     ]
 
 
-def _views() -> list[tuple[str, str]]:
-    return [(tab, view) for tab in TABS for view in ("first view", *["again"] * REPEATS)]
-
-
-def _check(tab: str, page: bytes) -> None:
+def _check(tab: str, page: bytes, files: int) -> None:
     comments = len(set(_REMARK.findall(page)))
-    assert comments == (sum(REVIEWS) if tab == "files" else COMMENTS), (tab, comments)
+    assert comments == (files + files // 2 if tab == "files" else 2 * files), (tab, comments)
     if tab == "files":
-        assert len(set(_CHANGE.findall(page))) == FILES
+        assert len(set(_CHANGE.findall(page))) == files
 
 
-def _branches(source: Source, round_number: int) -> str:
+def _branches(source: Source, round_number: int, files: int) -> str:
     """Makes a base with new files, and a branch that changes them all. Returns the latter's tip."""
     lines = []
     parent = "refs/heads/main^0"
@@ -154,7 +152,7 @@ def _branches(source: Source, round_number: int) -> str:
             "committer Ada <ada@example.org> 1800000000 +0000\ndata 4\nWork",
             f"from {parent}",
         ]
-        for number in range(FILES):
+        for number in range(files):
             text = _module(round_number * FILES + number, is_changed=side == "head")
             lines.append(f"M 644 inline {_path(number)}\ndata {len(text)}\n{text}")
         parent = branch
@@ -179,16 +177,16 @@ def _module(number: int, *, is_changed: bool) -> str:
     return "".join(map(function, range(FUNCTIONS)))
 
 
-def _discuss(target: Repository, round_number: int, head: str) -> str:
-    """Opens a request and writes its comments. Returns the path of its page."""
+def _discuss(target: Repository, round_number: int, head: str, files: int) -> str:
+    """Opens a request and writes two comments for each file. Returns the path of its page."""
     branches = {side: f"wide/{side}-{round_number}" for side in ("base", "head")}
     number = target.call("POST", "pulls", {"title": "Rename the totals", **branches})["number"]
     texts = (
         f"Remark {index} of round {round_number}: is `total` **rounded** before the tax?\n\n"
         "- The invoice shows two digits.\n- See [the rules](https://example.org/tax)."
-        for index in range(COMMENTS)
+        for index in range(2 * files)
     )
-    for count, function in zip(REVIEWS, CHANGED, strict=False):
+    for count, function in zip((files, files // 2), CHANGED, strict=False):
         comments = [
             {"path": _path(index), target.line_field: 6 * function + 3, "body": next(texts)}
             for index in range(count)

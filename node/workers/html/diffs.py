@@ -79,13 +79,12 @@ class File(ChangedFile):
     @property
     def sides(self) -> tuple[Side | None, Side | None]:
         """The old and the new side, each only if it is a regular file with a line in the diff."""
-        last_old = max((row.old for row in self.rows if row.sign == "-"), default=0)
-        last_new = max((row.new for row in self.rows), default=0)
-        old = Side(self.old_oid, self.old_path, last_old)
-        new = Side(self.oid, self.path, last_new)
+        removed = tuple(row.old for row in self.rows if row.sign == "-")
+        old = Side(self.old_oid, self.old_path, removed)
+        new = Side(self.oid, self.path, tuple(row.new for row in self.rows if row.new))
         return (
-            old if old.last_line and self.old_mode.startswith("100") else None,
-            new if new.last_line and self.mode.startswith("100") else None,
+            old if old.lines and self.old_mode.startswith("100") else None,
+            new if new.lines and self.mode.startswith("100") else None,
         )
 
     @property
@@ -185,12 +184,8 @@ def _highlight(git: Git, files: Sequence[File]) -> bool:
     ordered = sorted(files, key=lambda file: file.folded)
     found, hurried = tokenize(git, [side for file in ordered for side in file.sides if side])
 
-    def tokens_by_line(side: Side | None) -> dict[int, Tokens]:
-        lines = found.get(side, ()) if side else ()
-        return dict(enumerate(lines, 1))
-
     for file in files:
-        old, new = map(tokens_by_line, file.sides)
+        old, new = (found.get(side, {}) if side else {} for side in file.sides)
         file.syntax = [
             old.get(row.old, []) if row.sign == "-" else new.get(row.new, []) for row in file.rows
         ]

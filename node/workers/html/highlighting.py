@@ -8,13 +8,13 @@ import re
 import signal
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, suppress
-from functools import cache
+from functools import cache, lru_cache
 from itertools import groupby
 from operator import itemgetter
 
 from markupsafe import Markup, escape
 from pygments.lexer import Lexer
-from pygments.lexers import get_lexer_by_name, get_lexer_for_filename
+from pygments.lexers import find_lexer_class_for_filename, get_lexer_by_name, get_lexer_for_filename
 from pygments.token import Comment, Generic, Keyword, Name, Operator, String, _TokenType
 from pygments.util import ClassNotFound
 
@@ -28,6 +28,9 @@ COLOURED_LENGTH_MAX = 512 * 1024
 
 Tokens = list[tuple[str, str]]
 """Pieces of text, each preceded by its CSS class. Plain text has an empty class."""
+
+_lexer_class = lru_cache(maxsize=16)(find_lexer_class_for_filename)
+"""A search takes a millisecond, and a diff repeats it for each side and hunk."""
 
 _SPECIAL = re.compile("[&<>'\"\n]")
 
@@ -89,8 +92,14 @@ def line_tokens(text: str, name: str, count: int) -> list[Tokens]:
     """Returns the tokens of a file's first ``count`` lines, or none if its language is unknown.
     The caller limits the time."""
     lines: list[Tokens] = [[]]
-    with suppress(ClassNotFound, RecursionError):
-        for _, kind, value in get_lexer_for_filename(name).get_tokens_unprocessed(_shown(text)):
+    lexer = _lexer_class(name)
+    if lexer is None:
+        return []
+    with suppress(RecursionError):
+        for _, kind, value in lexer().get_tokens_unprocessed(_shown(text)):
+            if "\n" not in value:
+                lines[-1].append((_class(kind), value))
+                continue
             first, *rest = value.split("\n")
             lines[-1].append((_class(kind), first))
             lines += ([(_class(kind), part)] for part in rest)

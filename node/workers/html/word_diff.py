@@ -3,7 +3,8 @@ and end."""
 
 import re
 from collections.abc import Sequence
-from itertools import accumulate, repeat, takewhile
+from itertools import accumulate, groupby, repeat, takewhile
+from operator import itemgetter
 
 from markupsafe import Markup
 
@@ -39,10 +40,13 @@ def _line(text: str, tokens: Tokens, changed: range) -> Markup:
         tokens = [("", text)]
     if not changed:
         return line_html(tokens)
+    # Cutting takes time for each token, and most neighbours have the same colour.
+    tokens = [
+        (name, "".join(map(itemgetter(1), run))) for name, run in groupby(tokens, itemgetter(0))
+    ]
     parts = (0, changed.start), (changed.start, changed.stop), (changed.stop, len(text))
-    return Markup("{}<mark>{}</mark>{}").format(
-        *(line_html(_between(tokens, *part)) for part in parts)
-    )
+    before, within, after = (line_html(_between(tokens, *part)) for part in parts)
+    return Markup(f"{before}<mark>{within}</mark>{after}")
 
 
 def _between(tokens: Tokens, start: int, stop: int) -> Tokens:

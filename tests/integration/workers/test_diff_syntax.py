@@ -59,6 +59,24 @@ def test_a_hunk_that_begins_inside_a_comment_is_highlighted_as_in_the_whole_file
     ]
 
 
+@pytest.mark.parametrize(
+    ("name", "opening", "closing"), [("a.c", "/*", "*/"), ("a.py", 'x = """', '"""')]
+)
+def test_the_hunks_of_a_large_diff_get_the_same_colours(
+    tmp_path, monkeypatch, name, opening, closing
+):
+    def version(word):
+        prose = "if only\n\n" * 20
+        code = "return 1;\n" * 20
+        return {name: f"{opening}\n{prose}{word}\n{prose}{closing}\n{word}\n{code}{word}\n"}
+
+    (exact,) = diff_of(tmp_path / "exact", version("if"), version("else")).shown
+    monkeypatch.setattr(diff_syntax, "EXACT_LINES_MAX", 0)
+    (by_hunk,) = diff_of(tmp_path / "by-hunk", version("if"), version("else")).shown
+    assert lines_of(by_hunk) == lines_of(exact)
+    assert '+<span class="k">else</span>' in lines_of(by_hunk)
+
+
 def test_each_side_of_a_renamed_file_has_its_own_language(tmp_path: Path) -> None:
     same = "x\n" * 50
     (file,) = diff_of(tmp_path, {"a.unknown": same + "pass\n"}, {"a.py": same + "return\n"}).shown
