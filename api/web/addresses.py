@@ -31,7 +31,8 @@ from api.web import (
 )
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
-from api.web.pulls import conversation, files, review, threads
+from api.web.pulls import commits, conversation, editing, files, listing, review, threads
+from api.web.pulls import new as new_pull
 from node.access.rules import Right
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]
@@ -47,6 +48,7 @@ VISITOR = Needs(Right.NONE, On.SELF)
 ``EVERYBODY`` pages need neither."""
 
 _PULL = "/pull/(?P<number>[0-9]{1,10})"
+_COMMENT = _PULL + "/comments/(?P<comment>[0-9]{1,16})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,10 +126,19 @@ ADDRESSES = (
     _of("/settings", ADMIN, settings.change, "POST"),
     _of("/settings/reviews", ADMIN, report.show),
     _of(r"/settings/reviews\.csv", ADMIN, report.download),
+    _of("/pulls/?", FETCH, listing.index),
+    _of(r"/pull/new(?:/(?:(?P<base>.+)\.\.\.)?(?P<head>.*))?", READ, new_pull.ask),
+    _of("/pull/new/(?P<head>.+)", WRITE, new_pull.create, "POST"),
     _of(f"{_PULL}/?", FETCH, conversation.show),
     _of(f"{_PULL}/files", FETCH, files.show),
     _of(f"{_PULL}/files", READ, review.change, "POST"),
     _of(f"{_PULL}/threads", READ, threads.change, "POST"),
+    _of(_PULL, READ, conversation.change, "POST"),
+    _of(f"{_PULL}/commits", FETCH, commits.show),
+    _of(f"{_PULL}/edit", WRITE, editing.ask),
+    _of(f"{_PULL}/edit", WRITE, editing.save, "POST"),
+    _of(_COMMENT, READ, editing.ask_comment),
+    _of(_COMMENT, READ, editing.save_comment, "POST"),
     _of("/releases/?", FETCH, releases.index, for_programs=True),
     _of(
         "/releases/(?:latest|tag/(?P<tag>.+)|(?P<bare_tag>[^/]+))",

@@ -39,6 +39,8 @@ class Unmet(NamedTuple):
     lack: Lack
     reason: str
     """What is missing, and what to do."""
+    brief: str = ""
+    """The reason without the approvals that do not count, for a page that lists those itself."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -100,7 +102,8 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
             if lists_client(access, who, has, rule.protection.skip_review):
                 is_exempt = True
             else:
-                unmet.append(Unmet(Lack.APPROVALS, "; ".join([missing, *ignored.values()])))
+                reason = "; ".join([missing, *ignored.values()])
+                unmet.append(Unmet(Lack.APPROVALS, reason, missing))
         if rule.protection.strict and is_behind and not is_bypassed:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
             unmet.append(Unmet(Lack.BEHIND, reason))
@@ -132,6 +135,16 @@ def approved_diffs(access: AccessState, pull: Pull) -> list[Diff]:
     """Returns the diffs that the assessment must apply to the base."""
     approvals = (each for each in standing_verdicts(access, pull) if each.verdict == "approved")
     return list(dict.fromkeys(Diff(each.fork, each.head) for each in approvals if each.fork))
+
+
+def unlisted(access: AccessState, case: Case, approver: str) -> str:
+    """Returns why a valid approval satisfies no rule that wants one, or an empty string."""
+    lists = [rule.protection.approvers for rule in case.rules if rule.protection.approvals]
+    if not lists or any(
+        people.is_approver(access, approver, case.repository, listed) for listed in lists
+    ):
+        return ""
+    return f"the rule does not list {approver} among the approvers"
 
 
 def _obstacle(case: Case) -> Unmet | None:

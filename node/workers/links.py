@@ -48,7 +48,7 @@ class Links:
 
     def new_pull(self, branch: str, base: str = "") -> str:
         """Returns the page that opens a request for a branch, or leads to its open one."""
-        return self(f"pull/new/{quote(branch)}") + (base and f"?base={quote(base)}")
+        return self(f"pull/new/{quote(base and base + '...')}{quote(branch)}")
 
     def release(self, tag: str, asset: str = "") -> str:
         return self(

@@ -119,6 +119,8 @@ def arrange(cluster: Lab, host: OtherHost, folder: Path) -> Scene:
     edit(cluster, {"acme/shop": {"internal": True, "archived": True}})
     hostile_push = mallory.push(_hostile().write(folder / "hostile"), HOSTILE).transaction
     _add_mirrors(cluster, host)
+    _propose(ada, "ada/web", "topic", "Add a list", README)
+    _propose(mallory, HOSTILE, HOSTILE_BRANCH, SCRIPT + BIDI + LONG[:100], HOSTILE_README)
     return Scene(cluster, ada, ada.cookie(), push, hostile_push)
 
 
@@ -144,6 +146,13 @@ def _publish(cluster: Lab) -> None:
         {"tag_name": "v1.0", "name": "The first release", "body": "## Features\n- A shopping cart"},
     )
     post(f"releases/{release['id']}/assets?name=web.tar.gz", {"any": "content"})
+
+
+def _propose(author: Person, repository: str, branch: str, title: str, text: str) -> None:
+    """Opens a pull request, and repeats its description as a comment."""
+    proposal = {"title": title, "body": text, "head": branch, "base": "main"}
+    author.call("POST", f"{repository}/pulls", proposal)
+    author.call("POST", f"{repository}/issues/1/comments", {"body": text})
 
 
 def _add_mirrors(cluster: Lab, host: OtherHost) -> None:
@@ -183,6 +192,7 @@ def _ordinary() -> History:
         {"README.md": README, "src/pkt.py": CODE, "src/old.py": "pass\n", "logo.svg": PICTURE},
     )
     history.tag("v1.0")
+    history.commit("Keep a version", {"VERSION": "1.0\n"}, branch="stable", onto=1)
     changed = {
         "src/pkt.py": CODE.replace("step_3", "third") + f"# {'long ' * 60}\n",
         "src/old.py": None,

@@ -4,16 +4,16 @@ keyboard and without scripts.
 A console error, an alert, or a request to another server also fails a test (see ``chromium.py``).
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import NamedTuple
 from urllib.parse import quote, unquote, urlsplit
 
 import pytest
-from axe_playwright_python.base import AXE_SCRIPT
 from playwright.sync_api import Browser, Page
 
 from api.web import addresses, contents, downloads, releases, report, sign_in
 from tests.browser.chromium import tab
+from tests.browser.examination import SQUEEZED, TWO_VIEWS, VIEWS, examine
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene
 
 pytestmark = [pytest.mark.browser, pytest.mark.slow, pytest.mark.xdist_group("browser")]
@@ -42,6 +42,13 @@ VISITS = {
     "commit": Visit("/ada/web/commit/main", "A number said too little."),
     "compare": Visit("/ada/web/compare/main...topic", "1 commit ahead"),
     "refs": Visit("/ada/web/refs", "v1.0"),
+    "pull requests": Visit("/ada/web/pulls", "Add a list"),
+    "new pull request": Visit("/ada/web/pull/new/stable...topic", "Create pull request"),
+    "pull request": Visit("/ada/web/pull/1", "Ready to merge"),
+    "commits of a request": Visit("/ada/web/pull/1/commits", "Add a list", signed_in=False),
+    "files of a request": Visit("/ada/web/pull/1/files", "src/new.py"),
+    "edit a request": Visit("/ada/web/pull/1/edit", "Base branch"),
+    "edit a comment": Visit("/ada/web/pull/1/comments/1000001", "Delete comment"),
     "releases": Visit("/ada/web/releases", "The first release"),
     "release": Visit("/ada/web/releases/tag/v1.0", "web.tar.gz"),
     "find": Visit("/ada/web/find/main:?q=pkt", "src/pkt.py"),
@@ -76,6 +83,9 @@ VISITS = {
     "hostile file": Visit(f"/{HOSTILE}/files/{quote(HOSTILE_BRANCH)}:{LONG}.d/{LONG}.py", SCRIPT),
     "hostile compare": Visit(f"/{HOSTILE}/compare/{quote(HOSTILE_BRANCH)}", "1 commit ahead"),
     "hostile commit": Visit(f"/{HOSTILE}/commit/main", SCRIPT),
+    "hostile pull requests": Visit(f"/{HOSTILE}/pulls", SCRIPT),
+    "hostile pull request": Visit(f"/{HOSTILE}/pull/1", SCRIPT),
+    "hostile edit": Visit(f"/{HOSTILE}/pull/1/edit", SCRIPT),
     "hostile refs": Visit(f"/{HOSTILE}/refs", "<script>alert(3)"),
     "hostile find": Visit(f"/{HOSTILE}/find/main:?q={quote(SCRIPT)}", SCRIPT),
     "hostile blame": Visit(f"/{HOSTILE}/blame/main:{LONG}", SCRIPT),
@@ -83,50 +93,10 @@ VISITS = {
 MALICIOUS = [name for name in VISITS if name.startswith("hostile")]
 """Each of these pages is also visited with ordinary content."""
 
-ALL_RULES = {"rules": {"target-size": {"enabled": True}}}
-COLOURS = {"runOnly": ["color-contrast", "link-in-text-block"]}
-VIEWS = (
-    (1280, "light", ALL_RULES),
-    (1280, "dark", COLOURS),
-    (320, "dark", ALL_RULES),
-    (320, "light", COLOURS),
-)
-"""The themes differ only in colour, so at each width the second theme needs only the colour
-checks."""
-TWO_VIEWS = VIEWS[::2]
-"""Both widths and both themes, but not every combination."""
-
-AXE = """async (options) => (await axe.run({...options, preload: false, \
-resultTypes: ["violations"]})).violations.map(
-    (rule) => `${rule.id}: ${rule.nodes[0].html.slice(0, 150)} ${rule.nodes[0].failureSummary}`)"""
 WAYS = (
     "[...document.querySelectorAll('a, "
     "form:not([method=dialog])')].map((each) => each.href ?? each.action)"
 )
-UNREACHED = """[...unreached].filter((each) => each.isConnected).map(
-    (each) => `Tab does not reach or show ${each.outerHTML.slice(0, 150)}`)"""
-SIDEWAYS = "document.documentElement.scrollWidth - document.documentElement.clientWidth"
-SQUEEZED = """[...document.querySelectorAll("td")].filter((each) => {
-    const range = new Range();
-    range.selectNodeContents(each);
-    const {width, height} = range.getBoundingClientRect();
-    return width < 60 && height > 80;
-}).map((each) => `a few letters to a line: ${each.outerHTML.slice(0, 150)}`)"""
-
-# Line numbers are excluded, since a thousand tab stops would make other controls hard to reach. The
-# "l" key selects lines.
-CONTROLS = """() => {
-    const controls = [...document.querySelectorAll("a[href]:not([data-n]), button, input, select, \
-textarea, summary")];
-    window.unreached = new Set(controls.filter((each) => each.checkVisibility() && !each.disabled));
-    unreached.delete(document.activeElement);
-    document.addEventListener("focusin", ({target}) => {
-        if (getComputedStyle(target).outlineStyle !== "none") unreached.delete(target);
-    });
-    const withinDates = 3 * document.querySelectorAll("[type=date]").length; \
- // month, day, year and the picker are four stops
-    return unreached.size + withinDates + document.querySelectorAll("[tabindex='0']").length;
-}"""
 
 
 @pytest.fixture(scope="module")
@@ -149,27 +119,6 @@ def visit(page: Page, scene: Scene, wanted: Visit) -> None:
     answer = page.goto(wanted.path.format(push=scene.push, hostile_push=scene.hostile_push))
     assert answer.status == wanted.status
     assert wanted.says in page.inner_text("main")
-
-
-def examine(page: Page, views: Sequence[tuple[int, str, object]] = TWO_VIEWS) -> None:
-    for _ in range(page.evaluate(CONTROLS) + 2):
-        page.keyboard.press("Tab")
-    found = page.evaluate(UNREACHED)
-    page.evaluate(
-        "document.activeElement.blur(); scrollTo(0, 0); "
-        "getSelection().selectAllChildren(document.body)"
-    )
-    # The page does not refresh itself during the checks, because text is selected.
-    page.evaluate(AXE_SCRIPT)
-    for width, scheme, options in views:
-        page.set_viewport_size({"width": width, "height": 800})
-        page.emulate_media(color_scheme=scheme)
-        found += [f"{width} px, {scheme}: {each}" for each in page.evaluate(AXE, options)]
-        found += [f"{width} px: {each}" for each in page.evaluate(SQUEEZED)]
-        sideways = page.evaluate(SIDEWAYS)
-        if sideways:
-            found.append(f"{width} px: the page scrolls sideways by {sideways} px")
-    assert not found, "\n".join(found)
 
 
 def test_the_tests_visit_every_page_route() -> None:

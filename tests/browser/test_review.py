@@ -5,8 +5,8 @@ from playwright.sync_api import expect
 
 from node.client.rest import request
 from tests.browser.chromium import tab
+from tests.browser.examination import examine
 from tests.browser.scene import BIDI, CODE, LONG, SCRIPT
-from tests.browser.test_every_page import examine
 from tests.support.cluster.lab import lab
 from tests.support.cluster.people import History, Person, edit
 

@@ -1,5 +1,6 @@
 """The request that a page shows, and the header that its tabs share (``pull_header.html``)."""
 
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import cache, partial
 from typing import Any, Literal
@@ -8,6 +9,7 @@ from api.web.page_request import Page, PageRequest
 from api.web.pull_commits import WorkerCommits
 from node.access.rules import Right
 from node.membership.upgrade import UpgradeRefused
+from node.ports.errors import Busy
 from node.protocol.features import Feature
 from node.pulls import people
 from node.pulls.records import Pull, Size
@@ -55,17 +57,23 @@ class Viewed:
 
 def require_level(req: PageRequest) -> None:
     """Raises ``UpgradeRefused`` if the cluster cannot have pull requests yet."""
-    level = req.service.status.state().levels.active
-    if refusal := Feature.PULL_REQUESTS.refusal("a pull request", level):
-        raise UpgradeRefused(refusal)
+    if not req.service.pulls.advice.is_available:
+        level = req.service.status.state().levels.active
+        raise UpgradeRefused(Feature.PULL_REQUESTS.refusal("a pull request", level))
+
+
+def number_of(req: PageRequest) -> int:
+    return int(req.parts["number"])
 
 
 async def viewed(req: PageRequest) -> Viewed:
     """Reads the request whose number is in the address. Raises ``NodeError``."""
     require_level(req)
     reader = req.service.pulls.reader
-    stored = await reader.get(req.register, int(req.parts["number"]))
-    size = await reader.size_of(req.register, stored.pull, WorkerCommits(req))
+    stored = await reader.get(req.register, number_of(req))
+    size = stored.pull.size
+    with suppress(Busy):  # the last known size must do
+        size = await reader.size_of(req.register, stored.pull, WorkerCommits(req))
     return Viewed(stored, size, Viewer(req))
 
 

@@ -25,6 +25,8 @@ class PageResult(Result):
     is_file: bool = False
     facts: str = ""
     """A file's line count and size."""
+    message: str = ""
+    """The message of a branch's only commit, which a new pull request suggests."""
     hurried: bool = False
     """Whether the page is incomplete because time ran out."""
     unfinished: bool = False
@@ -64,6 +66,7 @@ class PageJob(Job[PageResult], frozen=True, kw_only=True):
         walks = {
             "blame": True,
             "compare": True,
+            "proposal": True,
             "log": bool(self.path),
             "find": bool(self.query) and not self.names_only,
         }

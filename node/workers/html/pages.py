@@ -7,7 +7,7 @@ from functools import partial
 from node.protocol.model.lfs import file_named_by
 from node.workers.charsets import SAMPLE_BYTES, charset_of, is_binary, sample
 from node.workers.git import Absent, Git, TooMuch
-from node.workers.html import blame, commits, files, manual, notes, refs, search
+from node.workers.html import blame, commits, files, manual, notes, proposals, refs, search
 from node.workers.html.formatting import render
 from node.workers.html.job import PageJob, PageResult
 from node.workers.jobs import LIMITS, PARTIAL_CACHE_S, RESULT_BYTES_MAX
@@ -69,6 +69,8 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "log": commits.log,
     "commit": commits.one,
     "compare": commits.compare,
+    "proposal": proposals.preview,
+    "proposed": proposals.commits,
     "refs": refs.show,
     "find": search.show,
     "blame": blame.show,
@@ -78,5 +80,5 @@ PAGES: Mapping[str, Callable[[Git, PageJob], PageResult]] = {
     "patch": patch,
     "archive": archive,
 }
-_WALKS = ("files", "log", "commit", "compare", "blame")
+_WALKS = ("files", "log", "commit", "compare", "proposal", "proposed", "blame")
 """The pages that walk the history."""

@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from http.client import HTTPConnection
 from pathlib import Path
+from typing import Any
 from urllib.parse import urlencode
 
 import msgspec
@@ -62,6 +63,15 @@ class Person:
             )
         finally:
             connection.close()
+
+    def call(self, method: str, path: str, body: object = None) -> Any:
+        """Sends a request to a path below ``/api/v3/repos/``, and returns the answer's body."""
+        headers = {"Authorization": f"Bearer {self.token}"}
+        url = self.cluster.node(1).url
+        path = f"/api/v3/repos/{path}"
+        answer = request(url, method, path, body=body, headers=headers, timeout_s=60, unknown=True)
+        assert answer.ok, answer
+        return answer.body
 
     def push(self, folder: Path, repository: str, *refspecs: str, ok: bool = True) -> Ran:
         """Pushes ``refspecs``, or every ref if none is given."""

@@ -14,6 +14,7 @@ from node.access import sessions
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import Answer, ask
+from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import Visitor, WebSite, site, words
 
@@ -29,6 +30,10 @@ OPEN = {
     "/commit/main.patch": 200,
     "/compare/main...topic": 200,
     "/refs": 200,
+    "/pulls": 200,
+    "/pull/1": 200,
+    "/pull/1/commits": 200,
+    "/pull/1/files": 200,
     "/releases": 200,
     "/releases/latest": 404,
     "/releases/download/v1/app.zip": 404,
@@ -38,6 +43,8 @@ OPEN = {
 """The pages of a public repository that an anonymous visitor may see."""
 SIGNED_IN = {
     "/pushes": 200,
+    "/pull/new/topic": 302,
+    "/pull/1/comments/1000001": 404,
     "/log?page=2": 404,
     "/find/main:?q=the": 200,
     "/blame/main:README.md": 200,
@@ -47,6 +54,7 @@ ADMINS = {
     "/settings": 200,
     "/settings/reviews": 200,
     "/settings/reviews.csv": 200,
+    "/pull/1/edit": 200,
     f"/restore?ref=refs/heads/topic&to={'1' * 40}": 200,
 }
 
@@ -108,6 +116,10 @@ async def populate(here: WebSite) -> SiteWithViewers:
             name, {"README.md": text, "src/a.py": "a = 1\n"}, about=text, **record
         )
         await here.commit(name, {"b": text}, text, "topic", onto=first)
+        proposal = {"title": text, "head": "topic", "base": "main"}
+        await Api(here, token=viewers["owner"].token)(
+            "POST", f"/api/v3/repos/{name}/pulls", proposal
+        )
     viewers["stranger"] = here.stranger()
     viewers["operator"] = Visitor(here.apps[A], here.service.access.begin_session(OPERATOR))
     return SiteWithViewers(here, viewers)

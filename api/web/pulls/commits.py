@@ -1,0 +1,29 @@
+"""The tab with a request's commits."""
+
+from http import HTTPStatus
+
+from markupsafe import Markup
+
+from api.web.contents import PAGES_MAX, run_page
+from api.web.page_request import Page, PageRequest
+from api.web.pulls.viewed import pull_page, viewed
+from api.web.revisions import Rev
+from node.workers.html.job import PageResult
+
+
+async def show(req: PageRequest) -> Page:
+    """If garbage collection has removed a merged head, shows what has landed instead."""
+    view = await viewed(req)
+    pull = view.pull
+    page = req.number("page", 1, PAGES_MAX)
+
+    async def listed(tip: str) -> PageResult:
+        base = pull.base_oid
+        return await run_page(req, "proposed", Rev(tip, tip), base=base, base_oid=base, page=page)
+
+    result = await listed(pull.head_oid)
+    is_gone = result.status == HTTPStatus.NOT_FOUND
+    if is_gone and pull.evidence:
+        result = await listed(pull.evidence.commit)
+    rows = "" if result.status == HTTPStatus.NOT_FOUND else Markup(result.html.decode())
+    return pull_page(req, view, "pull_commits.html", "commits", rows=rows, is_gone=is_gone)

@@ -1,0 +1,106 @@
+"""A repository's list of requests, newest first, with the state of their reviews and statuses."""
+
+import re
+from contextlib import suppress
+from dataclasses import replace
+from typing import NamedTuple
+
+from api.web.page_request import Page, PageRequest
+from api.web.pull_commits import WorkerCommits
+from api.web.pulls.viewed import Viewer, require_level
+from node.ports.errors import Busy, EditRefused
+from node.pulls.decision import review_decision
+from node.pulls.records import NUMBER_MAX, Pull
+from node.pulls.requirements import Lack, standing_verdicts, unlisted
+from node.pulls.search import ALL_STATES, PullSearch
+from node.service.pulls.reads import Selection
+from node.service.pulls.search import search
+
+SHOWN = 25
+JUDGING_S = 1.0
+"""After workers have spent this long on a page, its other approvals are shown as unchecked."""
+
+_TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
+_STATE_TERM = re.compile(r"(?<!\S)(is|states?):(open|closed|merged|unmerged)\S*", re.IGNORECASE)
+
+
+class Row(NamedTuple):
+    pull: Pull
+    tone: str
+    review: str
+
+
+async def index(req: PageRequest) -> Page:
+    """The filter has GitHub's syntax. A state in it takes precedence over the tab."""
+    require_level(req)
+    reader = req.service.pulls.reader
+    viewer = Viewer(req)
+    text = req.query("q").strip()
+    state = req.query("state") if req.query("state") in _TABS else "open"
+    refusal = ""
+    try:
+        wanted = PullSearch.parse(text, viewer.login)
+    except EditRefused as refused:
+        refusal = str(refused)
+        wanted = PullSearch(states=frozenset())
+    if wanted.states == ALL_STATES:
+        wanted = replace(wanted, states=_TABS[state])
+    elif wanted.states:
+        state = next(name for name, states in _TABS.items() if wanted.states <= states)
+
+    skipped = req.number("skip", 0, NUMBER_MAX)
+    window = slice(skipped, skipped + SHOWN)
+    found = await search(reader, req.service.access.state, req.register, wanted, window)
+    open_count = len(await reader.open_summaries(req.register))
+    count = (await reader.select(req.register, Selection("all"), slice(0, 0))).total
+    return req.page(
+        "pulls.html",
+        "Pull requests",
+        status=422 if refusal else 200,
+        tab="pulls",
+        viewer=viewer,
+        state=state,
+        text=text,
+        text_for_tabs=_STATE_TERM.sub("", text).strip(),
+        refusal=refusal,
+        counts={"open": open_count, "closed": count - open_count, "all": count},
+        rows=[Row(pull, *await _review_state(req, pull)) for pull in found.pulls],
+        skipped=skipped,
+        following=found.end if found.has_more else 0,
+    )
+
+
+async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
+    """Returns a tone and words. Only a request with approvals needs git."""
+    if not pull.is_open:
+        return "", ""
+    reader = req.service.pulls.reader
+    access = req.service.access.state
+    verdicts = {each.verdict for each in standing_verdicts(access, pull)}
+    if "changes_requested" in verdicts:
+        return "bad", "Changes requested"
+    if verdicts:
+        if req.spent.running_s < JUDGING_S:
+            with suppress(Busy):
+                return await _approval_state(req, pull)
+        return "", "Approval not checked"
+    if pull.draft:
+        return "", ""
+    if any(rule.protection.approvals for rule in reader.rules(req.register, pull)):
+        return "", "Review required"
+    return "", "Review requested" if pull.reviewers else ""
+
+
+async def _approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
+    reader = req.service.pulls.reader
+    access = req.service.access.state
+    judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+    case, judgment = judged
+    lacks = {each.lack for each in judgment.unmet}
+    if lacks & {Lack.BRANCH, Lack.NOTHING_TO_MERGE, Lack.CONFLICT}:
+        return "warn", "Cannot be merged"
+    if all(unlisted(access, case, name) for name in judgment.approvers):
+        return "warn", "Approval does not count"
+    if review_decision(access, pull, judged) != "approved":
+        return "", "More reviews required"
+    return "good", "Approved"

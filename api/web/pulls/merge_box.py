@@ -1,0 +1,183 @@
+"""The box that says what a request lacks, and that merges it (``pull_merge.html``).
+
+It shows the service's judgment. Its forms name the head and the base that it has shown, so they
+never act on a change that the viewer has not seen.
+"""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from typing import NamedTuple, cast, get_args
+
+from starlette.responses import Response
+
+from api.git.exchange import take_txn
+from api.web import pull_forms
+from api.web.forms import NotDone, check, redirect
+from api.web.page_request import PageRequest
+from api.web.pull_commits import WorkerCommits
+from api.web.pull_forms import PullForm
+from api.web.pulls.viewed import Viewed, number_of
+from node.access.rules import client_of
+from node.ports.errors import Busy
+from node.pulls.records import Method, Pull, Review
+from node.pulls.requirements import Lack, Unmet, standing_verdicts, unlisted
+from node.service.pulls import branches
+from node.service.pulls.merging import MergeWish
+from node.service.pulls.reads import Judged
+from node.service.pulls.requests import Changes
+from node.service.pulls.writes import Caller
+
+
+class Reviewer(NamedTuple):
+    name: str
+    review: Review | None
+    """The verdict that stands, if there is one."""
+    is_asked: bool
+    counts: bool = False
+    why_not: str = ""
+    """Why an approval does not count. It is empty too while there is no result to approve."""
+
+
+@dataclass(frozen=True, slots=True)
+class Box:
+    reviewers: Sequence[Reviewer] = ()
+    is_judged: bool = False
+    """Whether the request is open, and the node had the time to judge it."""
+    unmet: Sequence[Unmet] = ()
+    is_exempt: bool = False
+    can_update: bool = False
+    """Whether the base has new commits that merge cleanly."""
+    must_fast_forward: bool = False
+    commands: str = ""
+    """The commands with which a conflict is resolved."""
+    merged_by: str = ""
+    can_delete: bool = False
+
+    @property
+    def is_ready(self) -> bool:
+        return self.is_judged and not self.unmet
+
+
+async def box_of(req: PageRequest, view: Viewed) -> Box:
+    pull = view.pull
+    reader = req.service.pulls.reader
+    if not pull.is_open:
+        credential = pull.evidence.merged_by if pull.evidence else ""
+        can_delete = view.viewer.may_write and not await branches.why_kept(
+            reader, req.service.access, req.register, pull, req.who
+        )
+        merged_by = view.viewer.present(client_of(credential) or credential)
+        return Box(merged_by=merged_by, can_delete=can_delete)
+
+    try:
+        judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+    except Busy:  # the conversation is still worth showing
+        return Box(list(_reviewers(req, view, None)))
+    case, judgment = judged
+    forks = case.assessment.forks if case.assessment else ()
+    merges = bool(case.assessment and case.assessment.tree)
+    plain_rules = [rule for rule in case.rules if rule.protection.approvals is None]
+    has_conflict = bool(forks) and any(each.lack is Lack.CONFLICT for each in judgment.unmet)
+    return Box(
+        reviewers=list(_reviewers(req, view, judged)),
+        is_judged=True,
+        unmet=judgment.unmet,
+        is_exempt=judgment.is_exempt,
+        can_update=merges and case.base not in forks and case.head not in forks,
+        must_fast_forward=bool(reader.required_statuses(req.register, req.who, plain_rules)),
+        commands=_conflict_commands(pull) if has_conflict else "",
+    )
+
+
+def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterator[Reviewer]:
+    access = req.service.access.state
+    present = view.viewer.present
+    asked = [present(each) for each in view.pull.reviewers]
+    verdicts = {present(each.author): each for each in standing_verdicts(access, view.pull)}
+    for name in dict.fromkeys([*verdicts, *asked]):
+        review = verdicts.get(name)
+        reviewer = Reviewer(name, review, name in asked)
+        if review is None or judged is None:
+            yield reviewer
+        elif name in judged.judgment.approvers:
+            why_not = unlisted(access, judged.case, name)
+            yield reviewer._replace(counts=not why_not, why_not=why_not)
+        else:
+            yield reviewer._replace(why_not=judged.judgment.ignored.get(review.id, ""))
+
+
+def _conflict_commands(pull: Pull) -> str:
+    commands = (
+        ("git", "fetch", "origin"),
+        ("git", "switch", *(["--"] if pull.head.startswith("-") else []), pull.head),
+        ("git", "merge", f"origin/{pull.base}"),
+    )
+    return "\n".join(map(shlex.join, commands))
+
+
+def back(req: PageRequest) -> Response:
+    return redirect(f"{req.links.pull(number_of(req))}#merge")
+
+
+async def _merge(req: PageRequest, form: PullForm) -> Response:
+    method = form.get("method")
+    if method not in get_args(Method):
+        raise NotDone("Not done: choose a method.")
+    wish = MergeWish(
+        cast(Method, method),
+        head=form.get("head"),
+        base=form.get("base"),
+        title=form.get("title").strip() or None,
+        message=form.get("body").strip() or None,
+    )
+    await form.write(lambda caller: req.service.pulls.merges.merge(caller, number_of(req), wish))
+    return back(req)
+
+
+async def _update(req: PageRequest, form: PullForm) -> Response:
+    merges = req.service.pulls.merges
+    shown = form.get("head"), form.get("base")
+    await form.write(lambda caller: merges.update_branch(caller, number_of(req), *shown))
+    return back(req)
+
+
+async def _set_draft(is_draft: bool, req: PageRequest, form: PullForm) -> Response:
+    requests = req.service.pulls.requests
+    await form.write(lambda caller: requests.edit(caller, number_of(req), Changes(draft=is_draft)))
+    return back(req)
+
+
+async def _ask(req: PageRequest, form: PullForm) -> Response:
+    names = [each.removeprefix("@") for each in form.get("reviewers").replace(",", " ").split()]
+    await form.write(lambda caller: req.service.pulls.requests.ask(caller, number_of(req), names))
+    return back(req)
+
+
+async def _stop_asking(req: PageRequest, form: PullForm) -> Response:
+    requests = req.service.pulls.requests
+    names = [form.get("reviewers")]
+    await form.write(lambda caller: requests.stop_asking(caller, number_of(req), names))
+    return back(req)
+
+
+async def _delete_branch(req: PageRequest, form: PullForm) -> Response:
+    service = req.service
+    caller = Caller(req.name, req.by, WorkerCommits(req), partial(take_txn, req.request.scope))
+    outcome = await branches.delete(
+        service.pulls.reader, service.access, service.pushes, caller, req.register, number_of(req)
+    )
+    check(req, outcome)
+    return back(req)
+
+
+CHANGES: dict[str, pull_forms.Change] = {
+    "merge": _merge,
+    "update": _update,
+    "ready": partial(_set_draft, False),
+    "draft": partial(_set_draft, True),
+    "ask": _ask,
+    "stop-asking": _stop_asking,
+    "delete-branch": _delete_branch,
+}
