@@ -24,7 +24,7 @@ from typing import Any
 
 from bench.long_list import add_repositories, placed_on, while_stopped
 from bench.placement import settle
-from bench.pulls import await_idle
+from bench.pulls.nodes import await_idle
 from bench.rounds import Work, measure
 from node.client.rest import request
 from node.command.drill.push import ZERO, commit

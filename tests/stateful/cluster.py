@@ -109,6 +109,15 @@ class Cluster(Deployment):
             self.record(f"{node}: {method} {path} {shown} -> {status if answer.ok else answer}")
         return answer
 
+    def page(self, node, path):
+        """Signs in with the token, and requests a page."""
+        place = self._nodes[node]
+        headers = {"Authorization": None, "Accept": "text/html", "Origin": place.url}
+        _, fields, _ = self.request(place, "POST", "/-/sign-in", f"token={self.token}", headers)
+        headers["Cookie"] = fields.get("set-cookie", "").partition(";")[0]
+        status, fields, received = self.request(place, "GET", path, None, headers)
+        return Answer(status, received, fields)
+
     @property
     def serving(self):
         return [node for node in NODES if node != self.stopped]

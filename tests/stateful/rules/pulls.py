@@ -1,7 +1,9 @@
 """Pull requests as stored data: their numbers, states and comments. Merges have their own test."""
 
+import re
+
 from tests.stateful.model import Pull
-from tests.stateful.rules import refs, repository_check, rule
+from tests.stateful.rules import cluster_check, refs, repository_check, rule
 from tests.stateful.scenario import NoEffect, require, require_equal
 
 RECORD_BYTES = 1000
@@ -68,3 +70,21 @@ def check_pulls(s, name, repository):
             {comment["id"]: comment["body"] for comment in comments},
         )
     require_equal(shown, repository.pulls, f"the pull requests of {name}")
+
+
+@cluster_check
+def check_inbox(s):
+    """The page of the author's requests has the open ones of all live repositories."""
+    if not any(repository.pulls for repository in s.model.live.values()):
+        return
+    stored = {
+        (name, str(number))
+        for name, repository in s.model.live.items()
+        for number, pull in repository.pulls.items()
+        if pull.state == "open"
+    }
+    page = s.cluster.page(s.cluster.reliable[0], "/-/pulls")
+    require(page.ok and b"has not answered" not in page.body, f"the page is incomplete: {page}")
+    links = re.findall(r'href="/([^"]+)/pull/(\d+)"', page.body.decode())
+    shown = {(name, number) for name, number in links if name not in s.model.unfinished}
+    require(shown == stored, f"the page shows {sorted(shown)}, but {sorted(stored)} are open")
