@@ -49,6 +49,7 @@ def commands_in(
     yield name, command
     if isinstance(command, LazyGroup):
         for verb, each in command.commands.items():
+            assert isinstance(each, TyperCommand | TyperGroup)
             if not command.original_of(verb):
                 yield from commands_in(f"{name} {verb}", each)
 
@@ -98,12 +99,15 @@ def contents() -> str:
 
 def main() -> int:
     root = get_command(app)
+    assert isinstance(root, LazyGroup)
     entries = []
     common = set[Row]()
     for title, section in SECTIONS.items():
         entries.append(f"## {title}")
         for first_word in section:
-            for name, command in commands_in(first_word, root.commands[first_word]):
+            first = root.commands[first_word]
+            assert isinstance(first, TyperCommand | TyperGroup)
+            for name, command in commands_in(first_word, first):
                 entries.append(entry(name, command))
                 common.update(filter(is_common, options_of(command.params)))
     parts = {
