@@ -60,6 +60,7 @@ LATEST = Freshness(Consistency.LINEARIZABLE)
 Item = TypeVar("Item")
 
 _MEDIA = re.compile(r"application/vnd\.github(?:\.\w+)?\.(raw|object|sha|diff|patch|html)\b")
+_PULL_HEAD = re.compile(r"refs/pull/[0-9]+/head")
 _WITH_SUFFIX = re.compile(r"([^~^]+)((?:[~^][0-9]{0,9}|\^\{(?:commit|tree)?\}){1,32})")
 
 
@@ -247,7 +248,10 @@ class ApiRequest(PageRequest):
 
     async def revision(self, word: str) -> Rev:
         """Resolves a revision that may end in git's suffixes for ancestors and trees, such as
-        ``main~2`` or ``v1^{tree}``."""
+        ``main~2`` or ``v1^{tree}``. It may also be a pull request's head."""
+        if _PULL_HEAD.fullmatch(word):
+            for oid in (await self.service.pulls.reader.head_refs(self.register, [word])).values():
+                return Rev(oid, oid)
         found = _WITH_SUFFIX.fullmatch(word)
         if not found:
             return self.rev(word)
