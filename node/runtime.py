@@ -136,6 +136,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.offboarding import Offboarding
+from node.service.pulls.announcements import AnnouncedPulls
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.service import pull_service
 from node.service.read.bundles import BundleCache
@@ -307,6 +308,7 @@ class Runtime:
             lambda tags: rebalancer.enter(),
             lambda tags: ignored_settings.log_new(),
         )
+        placement.hooks.delivery.subscribe_to_pulls(AnnouncedPulls(self.service.pulls.reader))
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)
         self.membership.subscribe_to_losses(admin.mirror_rollbacks.on_loss_accepted)

@@ -12,6 +12,7 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
+from node.access.hook_events import EVENTS, PUSH
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.answers.access import AccessChanged
@@ -38,6 +39,7 @@ class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
     format: Literal["gitquorum", "github", "slack"] = "gitquorum"
     refs: Annotated[tuple[str, ...], msgspec.Meta(max_length=LIMIT_PATTERNS_MAX)] = ()
+    events: tuple[str, ...] = (PUSH,)
 
 
 HOOK_PROPERTIES: dict[str, dict[str, object]] = {
@@ -64,8 +66,14 @@ HOOK_PROPERTIES: dict[str, dict[str, object]] = {
         "maxItems": LIMIT_PATTERNS_MAX,
         "description": (
             "The only refs that are reported, such as refs/heads/main or refs/tags/v*. "
-            "Default: all."
+            "For a pull request, its base counts. Default: all."
         ),
+    },
+    "events": {
+        "type": "array",
+        "items": {"enum": list(EVENTS)},
+        "minItems": 1,
+        "description": "The events to send, in any format. Default: push.",
     },
 }
 HOOK_BODY = {
@@ -141,7 +149,13 @@ class HookRoutes:
         wish = await read_json(request, _HookBody, self._config)
         format_ = None if wish.format == "gitquorum" else wish.format
         made = await self._service.hooks.add(
-            by(request), wish.name, wish.url, wish.repos, format_, refs=wish.refs
+            by(request),
+            wish.name,
+            wish.url,
+            wish.repos,
+            format_,
+            events=wish.events,
+            refs=wish.refs,
         )
         refused = not_committed(made.outcome)
         if refused:
@@ -184,6 +198,7 @@ def shown_hook(state: HookState) -> HookShown:
         repos=list(hook.repos),
         trashed=list(hook.trashed),
         refs=list(hook.refs),
+        events=[each for each in EVENTS if each in hook.events],
         owned=bool(hook.owned),
         stopped=state.stopped,
         format=hook.format or "gitquorum",

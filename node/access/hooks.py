@@ -17,6 +17,7 @@ from urllib.parse import unquote
 
 import msgspec
 
+from node.access.hook_events import EVENTS, PUSH, REQUEST_EVENTS
 from node.access.ref_patterns import check_limit
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
@@ -109,8 +110,11 @@ class Hook(
     """The body's encoding. As on GitHub, empty means ``form``.
     An empty value is kept, as Terraform expects to read it back."""
     unused_events: Annotated[tuple[EventName, ...], msgspec.Meta(max_length=64)] = ()
-    """GitHub's events that the hook subscribes to, but that never occur here.
-    Jenkins and Terraform would write the hook again if they could not read them back."""
+    """The hook's events other than pushes. None of them occurred when the field got its name.
+    Most still do not, but Jenkins and Terraform would write the hook again if they could not read
+    them back."""
+    pushes: bool = True
+    """Whether pushes and the other changes of a repository itself are reported."""
     active: bool = True
     """Whether events are sent. The events of an inactive hook are discarded."""
     owned: bool | None = None
@@ -136,6 +140,8 @@ class Hook(
             raise ValueError("armed and overwrite can be set only if the format is mirror")
         elif self.format != "github" and (self.secret or self.content_type != "json"):
             raise ValueError("secret and content_type can be set only if the format is github")
+        if not self.pushes and (self.is_mirror or not self.request_events):
+            raise ValueError(f"a hook needs at least one of these events: {', '.join(EVENTS)}")
         split_url(self._plain_url)
         check_owner(self.by)
         if not (self.repos or self.deleted) or len(self.repos) + len(self.trashed) > PATTERNS_MAX:
@@ -149,6 +155,15 @@ class Hook(
     @property
     def is_mirror(self) -> bool:
         return self.format == "mirror"
+
+    @property
+    def events(self) -> list[str]:
+        """All events that the hook has asked for, including those that never occur."""
+        return [PUSH, *self.unused_events] if self.pushes else [*self.unused_events]
+
+    @property
+    def request_events(self) -> frozenset[str]:
+        return frozenset(self.unused_events).intersection(REQUEST_EVENTS)
 
     @property
     def noun(self) -> str:

@@ -429,6 +429,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
         yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
         yield Feature.UNUSED_EVENTS, "a webhook with other events than push", record.unused_events
+        yield Feature.PULL_REQUESTS, "a webhook without push events", not record.pushes
         yield Feature.OWNED_HOOKS, "limiting a webhook to refs", record.refs
         has_ownership = record.owned is not None or record.deleted
         yield Feature.OWNED_HOOKS, "a webhook that belongs to its repositories", has_ownership

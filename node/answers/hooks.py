@@ -44,6 +44,7 @@ class HookShown(TypedDict):
     refs: NotRequired[
         Annotated[list[str], Default([]), "The only refs that are reported. Empty if all are."]
     ]
+    events: NotRequired[Annotated[list[str], Default(["push"]), "The events that are sent."]]
     owned: NotRequired[
         Annotated[
             bool,

@@ -103,6 +103,7 @@ class ShownRecord(TypedDict, total=False):
     secret: str
     content_type: str
     unused_events: list[str]
+    pushes: bool
     active: bool
     owned: bool
     refs: list[str]

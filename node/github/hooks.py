@@ -15,13 +15,9 @@ def described(hook_id: str, hook: Hook) -> Json:
         "id": number_of(hook_id),
         "name": "web",
         "active": hook.active,
-        "events": events_of(hook),
+        "events": hook.events,
         **dates,
     }
-
-
-def events_of(hook: Hook) -> list[str]:
-    return ["push", *hook.unused_events]
 
 
 def ping(config: Config, hook_id: str, hook: Hook) -> Json:

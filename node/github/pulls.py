@@ -38,7 +38,7 @@ class PullShapes:
     def summary(self, pull: Pull) -> Json:
         """Describes a request as lists do."""
         url = f"{self.api_url}/pulls/{pull.number}"
-        html_url = self._page(pull)
+        html_url = self.page(pull)
         issue_url = f"{self.api_url}/issues/{pull.number}"
         links = {
             "self": url,
@@ -97,7 +97,7 @@ class PullShapes:
         }
 
     def review(self, pull: Pull, shown: Review, body: str) -> Json:
-        html_url = f"{self._page(pull)}#pullrequestreview-{shown.id}"
+        html_url = f"{self.page(pull)}#pullrequestreview-{shown.id}"
         pull_url = f"{self.api_url}/pulls/{pull.number}"
         return {
             "id": shown.id,
@@ -115,7 +115,7 @@ class PullShapes:
     def conversation_comment(self, pull: Pull, comment: Comment) -> Json:
         return self._comment(comment, "IC") | {
             "url": f"{self.api_url}/issues/comments/{comment.id}",
-            "html_url": f"{self._page(pull)}#issuecomment-{comment.id}",
+            "html_url": f"{self.page(pull)}#issuecomment-{comment.id}",
             "issue_url": f"{self.api_url}/issues/{pull.number}",
         }
 
@@ -125,7 +125,7 @@ class PullShapes:
         assert anchor is not None, "the caller has checked the kind"
         links = {
             "self": f"{self.api_url}/pulls/comments/{comment.id}",
-            "html": f"{self._page(pull)}#discussion_r{comment.id}",
+            "html": f"{self.page(pull)}#discussion_r{comment.id}",
             "pull_request": f"{self.api_url}/pulls/{pull.number}",
         }
         shown = self._comment(comment, "PRRC") | {
@@ -176,7 +176,7 @@ class PullShapes:
         association = "COLLABORATOR" if right >= Right.WRITE else "NONE"
         return {"user": self.user(login), "author_association": association}
 
-    def _page(self, pull: Pull) -> str:
+    def page(self, pull: Pull) -> str:
         return f"{self.web_url}/pull/{pull.number}"
 
 

@@ -5,8 +5,10 @@ Only ``_post`` contacts a receiver, and it checks ``hook_targets`` each time.
 """
 
 import secrets
+from bisect import insort
 from collections import Counter
 from collections.abc import Mapping
+from contextlib import aclosing
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
@@ -17,6 +19,7 @@ from weakref import WeakKeyDictionary
 import msgspec
 
 from node.access import hook_rights, rules
+from node.access.hook_events import PUSH
 from node.access.hooks import Hook, patterns_of, short_name, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
@@ -24,10 +27,14 @@ from node.common.tasks import offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret, fingerprint
 from node.github import repositories
 from node.github.hooks import ping
-from node.hooks import commits, github, signatures, slack
+from node.github.pulls import PullShapes
+from node.github.values import Json
+from node.hooks import commits, github, request_bodies, signatures, slack
 from node.hooks.backlog import Waiting, id_of
 from node.hooks.events import EventHistory, Movement
-from node.hooks.outbox import Outbox, RefEvent
+from node.hooks.outbox import Outbox, RefEvent, order
+from node.hooks.request_bodies import PullRecords
+from node.hooks.request_events import RequestEvent, RequestHistory
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId
@@ -41,7 +48,7 @@ from node.replica.replicas import Replicas
 
 WRITE_OUT_S = 10.0
 TURN_EVENTS_MAX = 100
-"""The number of GitHub events after which a delivery gives up its slot."""
+"""The number of an outbox's events after which a delivery gives up its slot."""
 WAITING_EVENTS_MAX = 250_000
 """While a node's outboxes hold this many events, none grows beyond ``TURN_EVENTS_MAX``."""
 
@@ -72,7 +79,7 @@ class DeliveryResult(NamedTuple):
 
 
 class Unfinished(NamedTuple):
-    """A delivery in GitHub's format that has left events in the outbox."""
+    """A delivery that has left events in the outbox."""
 
     outbox: Outbox
     receptions: Mapping[RefName, Reception]
@@ -107,6 +114,10 @@ class Delivery:
         self._reader = Reader(env, cluster)
         self._outboxes = WeakKeyDictionary[Waiting, Outbox]()
         """An outbox ends with its entry in the backlog, which is when the cursor advances."""
+        self._pulls: PullRecords | None = None
+
+    def subscribe_to_pulls(self, pulls: PullRecords) -> None:
+        self._pulls = pulls
 
     @property
     def key_fingerprint(self) -> str:
@@ -176,7 +187,7 @@ class Delivery:
         # The history may continue with voter changes after a deletion.
         end = version if register.exists else deleted_at
         outbox = self._outboxes.get(waiting)
-        if outbox and (outbox.end < deleted_at or outbox.patterns != hook.refs):
+        if outbox and (outbox.end < deleted_at or not outbox.fits(hook)):
             outbox = None
         if listing and listing.last and register.exists:
             since = outbox.end if outbox else max(start, deleted_at)
@@ -189,10 +200,14 @@ class Delivery:
 
         if not taken and start < deleted_at:
             start = 0
-        moved = await past.movement(outbox.end if outbox else start, end, deleted_at, hook.refs)
-        if not self._cluster.catalog.lists.is_live(repository):
-            if hook.format == "github" or not await self._reports_deletion(past, repository, moved):
-                # The pushes that are still waiting are sent if the repository leaves the trash.
+        moved = Movement(outbox.end if outbox else start, end)
+        if hook.pushes:
+            moved = await past.movement(moved.start, end, deleted_at, hook.refs)
+        is_live = self._cluster.catalog.lists.is_live(repository)
+        if not is_live:
+            can_report = hook.pushes and hook.format != "github"
+            if not (can_report and await self._reports_deletion(past, repository, moved)):
+                # The events that are still waiting are sent if the repository leaves the trash.
                 return None
             moved.exists = False
             moved.refs = {}
@@ -200,18 +215,27 @@ class Delivery:
 
         if self._access.state.hook(name) != hook:
             raise Superseded
-        if not (moved.is_event or hook.refs or outbox):
+        # The cursor also passes notes, or a hook that asks for them later would get the old ones.
+        if not (moved.is_event or moved.has_notes or hook.refs or outbox or not hook.pushes):
             return None
         if not self._may_read(hook, repository, 0 if register.exists else deleted_at):
             return None
-        if hook.format == "github" and register.exists:
-            outbox = outbox or Outbox(start, hook.refs)
+        if hook.format == "github" and not register.exists:  # it cannot report a deletion
+            return DeliveryResult(_NOTHING, version)
+
+        outbox = outbox or Outbox(start, hook)
+        if hook.format == "github":
             self._outboxes[waiting] = outbox
             await self._fill(outbox, past, moved, deleted_at)
-            return await self._send_each_ref(name, hook, register, outbox)
-        if hook.format == "github":  # this format cannot report a deletion
-            return DeliveryResult(_NOTHING, version)
-        return await self._send_movement(name, hook, register, moved, version)
+        else:
+            result = await self._send_movement(name, hook, register, moved, version)
+            if not (result.reception.ok and hook.request_events and register.exists and is_live):
+                return result
+            self._outboxes[waiting] = outbox
+            outbox.end = result.version
+        if hook.request_events:
+            await self._fill_requests(outbox, past, register)
+        return await self._send_due(name, hook, register, outbox)
 
     async def _send_movement(
         self, name: str, hook: Hook, register: Register, moved: Movement, version: int
@@ -296,7 +320,7 @@ class Delivery:
             outbox.add(moved)
             if not moved.changes_left_out:
                 return
-            moved = await past.movement(outbox.end, moved.end, deleted_at, outbox.patterns)
+            moved = await past.movement(outbox.end, moved.end, deleted_at, outbox.hook.refs)
         if not outbox.events:
             raise ReadUnavailable(
                 f"this node has reached its limit of {WAITING_EVENTS_MAX:,} waiting webhook events"
@@ -304,35 +328,64 @@ class Delivery:
 
     def _has_room(self, outbox: Outbox, moved: Movement) -> bool:
         added = sum(ref not in outbox.events for ref in moved.refs)
-        if not added or len(outbox.events) + added <= TURN_EVENTS_MAX:
-            return True
-        waiting = sum(len(each.events) for each in self._outboxes.values())
-        return waiting + added <= WAITING_EVENTS_MAX
+        return not added or added <= self._room(outbox)
 
-    async def _send_each_ref(
+    def _room(self, outbox: Outbox) -> int:
+        waiting = sum(each.size for each in self._outboxes.values())
+        return max(TURN_EVENTS_MAX - outbox.size, WAITING_EVENTS_MAX - waiting)
+
+    async def _fill_requests(self, outbox: Outbox, past: EventHistory, register: Register) -> None:
+        """Adds the events of pull requests up to the outbox's end, as far as there is room."""
+        assert self._pulls is not None, "the runtime subscribes before it starts"
+        if outbox.requests is None:
+            requests = RequestHistory(outbox.hook, max(outbox.start, register.deleted_at_version))
+            if "pull_request" in outbox.hook.request_events:
+                opened = await self._pulls.open_summaries(register)
+                await requests.rewind(past, register.position.version, opened)
+            outbox.requests = requests
+
+        size_max = outbox.size + self._room(outbox)
+        async with aclosing(past.changes(outbox.requests.end, outbox.end)) as changes:
+            async for change in changes:
+                if outbox.size >= size_max:
+                    return
+                outbox.enqueue(outbox.requests.read(change))
+
+    async def _send_due(
         self, name: str, hook: Hook, register: Register, outbox: Outbox
     ) -> DeliveryResult | Unfinished:
-        """Sends the GitHub events that are due."""
         due = outbox.due(register.head, self._clock.now(), TURN_EVENTS_MAX)
         branch_at = {}
         if any(event.ref.startswith("refs/tags/") for event in due):
             branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
 
         receptions = {}
-        for event in due:
+        for _ in range(TURN_EVENTS_MAX):
+            if not due:
+                break
+            event = due.pop(0)
             if not outbox.is_due(event, self._clock.now()):
                 continue
-            reception = await self._send_ref(name, hook, register, outbox.start, event, branch_at)
+            if isinstance(event, RefEvent):
+                start = outbox.start
+                reception = await self._send_ref(name, hook, register, start, event, branch_at)
+            else:
+                reception = await self._send_request(name, hook, register, event.events[0])
             if reception is None:
                 continue
             receptions[event.ref] = reception
-            if reception.ok:
-                outbox.accepted(event)
+            if not reception.ok:
+                outbox.refused(event, reception, self._clock.now())
+                if reception.is_unavailable:
+                    break
                 continue
-            outbox.refused(event, reception, self._clock.now())
-            if reception.is_unavailable:
-                break
-        if outbox.events:
+            if reception is _NOTHING:
+                outbox.remove(event)
+            else:
+                outbox.accepted(event)
+            if event.ref in outbox.events:
+                insort(due, outbox.events[event.ref], key=partial(order, register.head))
+        if not outbox.is_finished:
             return Unfinished(outbox, receptions)
         return DeliveryResult(next(reversed(receptions.values()), _NOTHING), outbox.end)
 
@@ -349,9 +402,7 @@ class Delivery:
         key = register.repository
         body = await self._push_event(register, event, branch_at)
         newest = (await self._replicas.get(key)).register
-        deleted = newest.deleted_at_version != register.deleted_at_version
-        if deleted or self._access.state.hook(name) != hook or not self._may_read(hook, key, 0):
-            raise Superseded
+        self._check_current(name, hook, register, newest)
 
         # If the ref has moved again, another voter may have sent the newer value already.
         # The event waits for that value only once, so that a busy ref is reported too.
@@ -361,6 +412,38 @@ class Delivery:
             return None
         event_id = f"{key} {start} {event.ref} {event.new} {event.last.at_ms}"
         return await self._send(name, hook, event_id, body)
+
+    async def _send_request(
+        self, name: str, hook: Hook, register: Register, event: RequestEvent
+    ) -> Reception:
+        """Reads the texts with a majority, so that none is sent after its deletion."""
+        assert self._pulls is not None, "the runtime subscribes before it starts"
+        key = register.repository
+        newest = await self._reader.linearizable(await self._replicas.get(key))
+        self._check_current(name, hook, register, newest)
+        present = await self._pulls.present(newest, event.number, event.act.id)
+        self._check_current(name, hook, register, newest)
+
+        repository = self._shown(newest, event.at_ms)
+        shapes = PullShapes(self._config, self._access.state, key, repository)
+        body = request_bodies.body(hook.format, shapes, event, present)
+        if body is None:
+            return _NOTHING
+        return await self._send(name, hook, event.id, body, event.act.event)
+
+    def _check_current(self, name: str, hook: Hook, register: Register, newest: Register) -> None:
+        """Raises ``Superseded`` if the delivery that began at ``register`` must not go on."""
+        is_deleted = newest.deleted_at_version != register.deleted_at_version
+        is_replaced = self._access.state.hook(name) != hook
+        if is_deleted or is_replaced or not self._may_read(hook, register.repository, 0):
+            raise Superseded
+
+    def _shown(self, register: Register, at_ms: int) -> Json:
+        access = self._access.state
+        name = access.lists.shown(register)
+        return repositories.repository(
+            self._config, register.repository, name, register.head, access, at_ms // 1000
+        )
 
     async def _push_event(
         self, register: Register, event: RefEvent, branch_at: Mapping[str, RefName]
@@ -375,15 +458,11 @@ class Delivery:
         reader = self._storage.store.reader
         added = await commits.added(reader, register.name, event.before, event.new, base)
 
-        access = self._access.state
-        shown = repositories.repository(
-            self._config, key, access.lists.shown(register), head, access, event.last.at_ms // 1000
-        )
         tagged = None
         if added.head and ref.startswith("refs/tags/"):
             tagged = branch_at.get(added.head.oid)
         push = github.push(
-            repository=shown,
+            repository=self._shown(register, event.last.at_ms),
             sender=repositories.user(self._config, event.last.pusher),
             ref=ref,
             old=event.before,
@@ -394,8 +473,10 @@ class Delivery:
         )
         return msgspec.json.encode(push)
 
-    async def _send(self, name: str, hook: Hook, event: str, body: bytes) -> Reception:
-        reception = await self._post(name, hook, "push", event, body)
+    async def _send(
+        self, name: str, hook: Hook, event: str, body: bytes, kind: str = PUSH
+    ) -> Reception:
+        reception = await self._post(name, hook, kind, event, body)
         self.results["ok" if reception.ok else "failed"] += 1
         return reception
 

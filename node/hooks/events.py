@@ -1,6 +1,6 @@
 """The content of an event: how a repository changed between two versions, read from its history."""
 
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
@@ -58,6 +58,8 @@ class Movement:
     trashed: bool = False
     restored: int = 0
     """The number of refs that a restore has written. They are not new, so ``refs`` omits them."""
+    has_notes: bool = False
+    """Whether a pull request was written (``request_events.py``)."""
 
     @property
     def is_event(self) -> bool:
@@ -72,6 +74,7 @@ class Movement:
         if label := change.requests[0].label:
             self._label(Event.of(label.text))
         for request in change.requests:
+            self.has_notes |= bool(request.note)
             moves = [
                 update
                 for update in request.updates
@@ -205,7 +208,7 @@ class EventHistory:
                 break
         return moved
 
-    async def changes(self, after: int, last: int) -> AsyncIterator[Change]:
+    async def changes(self, after: int, last: int) -> AsyncGenerator[Change, None]:
         while after < last:
             for change in await self._page(after, min(PAGE, last - after)):
                 after += 1

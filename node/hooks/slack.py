@@ -6,10 +6,28 @@ from html import escape
 import msgspec
 
 from node.common.text.printable import printable
+from node.github.pull_events import Subject
+from node.github.pulls import PullShapes
 from node.hooks.events import Movement
 from node.protocol.model.ids import ZERO_OID, Oid
 
 LISTED_MAX = 5
+
+_DONE = {
+    "opened": "opened",
+    "reopened": "reopened",
+    "edited": "edited",
+    "synchronize": "pushed to",
+    "ready_for_review": "finished the draft of",
+    "converted_to_draft": "made a draft of",
+    "review_requested": "asked {login} to review",
+    "review_request_removed": "no longer asks {login} to review",
+}
+_VERDICTS = {
+    "approved": "approved",
+    "changes_requested": "requested changes to",
+    "commented": "reviewed",
+}
 
 
 def message(text: str) -> bytes:
@@ -36,6 +54,27 @@ def line(moved: Movement, name: str, node_url: str) -> str:
     if moved.changes_left_out:
         what = f"made {moved.end - moved.start:,} changes"
     return f"{name}: {who} {what or 'created the repository again'} {node_url}/{name}/pushes"
+
+
+def request_line(shapes: PullShapes, subject: Subject) -> str:
+    """Of users' texts, it has only the request's title."""
+    pull = subject.pull
+    name = shapes.repository["full_name"]
+    what = f'{_done(subject)} #{pull.number} "{pull.title}"'
+    return f"{name}: {subject.by} {what} {shapes.page(pull)}"
+
+
+def _done(subject: Subject) -> str:
+    act = subject.act
+    if subject.review and act.action == "submitted":
+        return _VERDICTS[subject.review.verdict]
+    if subject.review:
+        return f"{act.action} {subject.review.author}'s review of"
+    if act.event != "pull_request":
+        return "commented on" if act.action == "created" else f"{act.action} a comment on"
+    if act.action == "closed":
+        return subject.pull.state
+    return _DONE[act.action].format(login=act.login)
 
 
 def _update(ref: str, old: Oid, new: Oid) -> str:

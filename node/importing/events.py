@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlencode
 
+from node.access.hook_events import PUSH
 from node.access.ref_patterns import lookup
 from node.answers.hooks import HookList, HookShown
 from node.client.progress import Reporter
@@ -67,7 +68,7 @@ def expected_events(
         is_ancestor=lambda old, new: True,
     )
     changed = [*steps.writes, *steps.in_the_way, *steps.deletions]
-    found = [_events_of(hook, changed) for hook in hooks]
+    found = [_events_of(hook, changed) for hook in hooks if PUSH in hook.get("events", [PUSH])]
     return [each for each in found if each.tags > TAGS_MAX]
 
 

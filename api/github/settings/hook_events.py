@@ -1,12 +1,14 @@
 """Decides which of GitHub's events a webhook may subscribe to.
 
-A hook sends only pushes. It may also name events of features that gitquorum lacks, because its
+Besides the events that it gets, a hook may name those of features that gitquorum lacks, because its
 receiver then misses nothing. Any other event is refused, as the receiver would wait for it in vain.
+The exception is ``pull_request_review_thread``, which released hooks may name.
 """
 
 from collections.abc import Collection
 
 from api.github.settings import fixed
+from node.access.hook_events import EVENTS
 
 _NEVER_OCCURRING = frozenset(
     [
@@ -22,7 +24,6 @@ _NEVER_OCCURRING = frozenset(
         "deployment_status",
         "discussion",
         "discussion_comment",
-        "issue_comment",
         "issue_dependencies",
         "issues",
         "label",
@@ -33,9 +34,6 @@ _NEVER_OCCURRING = frozenset(
         "project",
         "project_card",
         "project_column",
-        "pull_request",
-        "pull_request_review",
-        "pull_request_review_comment",
         "pull_request_review_thread",
         "registry_package",
         "repository_advisory",
@@ -56,18 +54,17 @@ _NEVER_OCCURRING = frozenset(
 )
 
 
-def unused_among(events: Collection[str]) -> list[str]:
-    """Returns the events that never occur here. Raises ``Problem`` if the hook would not send
-    exactly what was asked for."""
-    others = set(events) - {"push"}
-    unsent = others - _NEVER_OCCURRING
+def check(events: Collection[str]) -> None:
+    """Raises ``Problem`` if the hook would not send exactly what was asked for."""
+    choices = ", ".join(EVENTS)
+    unsent = set(events).difference(EVENTS, _NEVER_OCCURRING)
     if unsent:
         raise fixed.invalid(
-            f"Invalid events: gitquorum does not send {min(unsent)[:64]!r}, so set events to "
-            '["push"]. A push event also reports a created or deleted branch or tag.'
+            f"Invalid events: gitquorum does not send {min(unsent)[:64]!r}, so choose among "
+            f"{choices}. A push event also reports a created or deleted branch or tag."
         )
-    if "push" not in events:
+    if set(events).isdisjoint(EVENTS):
         raise fixed.invalid(
-            'Invalid events: they must include "push". To stop the events, set active to false.'
+            f"Invalid events: they must include one of {choices}. "
+            "To stop the events, set active to false."
         )
-    return sorted(others)

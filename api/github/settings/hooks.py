@@ -11,10 +11,11 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest
 from api.github.settings import fixed, hook_events, records
+from node.access.hook_events import fields_for
 from node.access.hook_rights import of_pattern
 from node.access.hooks import PREFIX, Hook, HookName, short_name
 from node.access.rules import Right
-from node.github.hooks import described, events_of
+from node.github.hooks import described
 from node.github.values import Json
 from node.hooks.backlog import id_of
 from node.protocol.model.ids import number_of
@@ -73,7 +74,7 @@ async def update(req: ApiRequest) -> Json:
     """Changes only the given fields.
     Unlike on GitHub, a ``config`` without a secret keeps the present secret."""
     name, hook = _named(req)
-    outcome = await req.service.hooks.update(req.by, name, **_fields(req, events_of(hook)))
+    outcome = await req.service.hooks.update(req.by, name, **_fields(req, hook.events))
     await records.committed(req, outcome)
     await req.service.access.refresh()
     return await show(req)
@@ -96,7 +97,7 @@ def _fields(req: ApiRequest, present_events: list[str]) -> Json:
     events = set(present_events if asked.events is None else asked.events)
     events.update(asked.add_events or ())
     events.difference_update(asked.remove_events or ())
-    unused_events = hook_events.unused_among(events)
+    hook_events.check(events)
 
     config = {
         name: str(value)
@@ -108,7 +109,7 @@ def _fields(req: ApiRequest, present_events: list[str]) -> Json:
     }
     fixed.check(config, {"insecure_ssl": "0"})
     if events != set(present_events):
-        fields["unused_events"] = unused_events
+        fields |= fields_for(events)
     return fields if asked.active is None else fields | {"active": asked.active}
 
 

@@ -7,12 +7,20 @@ from api.web import forms, page_request, paging
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
+from node.access.hook_events import EVENTS, PUSH
 from node.access.hooks import Format, hook_name
 from node.access.protect import full_pattern
 from node.access.rules import Ruling
 from node.ports.errors import AccessRefused, RepositoryAbsent
 
 FORMATS: dict[str, Format | None] = {"gitquorum": None, "github": "github", "slack": "slack"}
+EVENT_LABELS = {
+    PUSH: "Pushes",
+    "pull_request": "Pull requests",
+    "pull_request_review": "Reviews",
+    "pull_request_review_comment": "Comments on lines",
+    "issue_comment": "Comments in conversations",
+}
 
 
 async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
@@ -31,6 +39,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
         secret=secret,
         typed=typed,
         hooks=hooks,
+        event_labels=EVENT_LABELS,
     )
 
 
@@ -75,10 +84,12 @@ async def _add(req: PageRequest, fields: Fields) -> Page:
         raise NotDone("Not done: choose a format.")
     url = fields.get("url", "").strip()
     refs = tuple(map(full_pattern, fields.get("refs", "").split()))
+    # The hidden field tells a form without any checked box from one that has no boxes.
+    events = [each for each in EVENTS if fields.get(each)] if "events" in fields else [PUSH]
     forms.check_token(req, fields)
     try:
         made = await req.service.hooks.add(
-            req.by, name, url, repos, FORMATS[fields["format"]], refs=refs
+            req.by, name, url, repos, FORMATS[fields["format"]], events=events, refs=refs
         )
     except (AccessRefused, RepositoryAbsent) as refused:
         if isinstance(refused, AccessRefused) and refused.decision.answer is not Ruling.HIDDEN:

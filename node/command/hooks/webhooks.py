@@ -1,11 +1,12 @@
 """``gitquorum hook add | list | test | adopt | remove``: manages webhooks through the REST API."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Annotated, Literal
 from urllib.parse import urlencode
 
 import typer
 
+from node.access.hook_events import EVENTS, PUSH
 from node.access.hooks import hook_name
 from node.access.protect import full_pattern
 from node.answers.access import AccessChanged
@@ -47,7 +48,7 @@ Format = Annotated[
     typer.Option(
         "--format",
         help=(
-            "The format of the events. github sends GitHub's push and ping events, and slack "
+            "The format of the events. github sends GitHub's payloads, and slack "
             "sends a line of text for an incoming webhook."
         ),
     ),
@@ -58,6 +59,14 @@ Refs = Annotated[
         "--refs",
         help="Report only these refs: main, 'release/*' or 'refs/tags/v*'. Repeatable.",
         metavar="PATTERN",
+    ),
+]
+Events = Annotated[
+    list[str] | None,
+    typer.Option(
+        "--events",
+        help=f"The events to send: {', '.join(EVENTS)}. The default is push. Repeatable.",
+        metavar="EVENT",
     ),
 ]
 Covered = Annotated[
@@ -76,6 +85,7 @@ def add(
     output: Output,
     format_: Format = "gitquorum",
     refs: Refs = None,
+    events: Events = None,
 ) -> None:
     """Add a webhook, and print its signing secret once."""
     wish = {
@@ -87,6 +97,9 @@ def add(
         wish["format"] = format_
     if refs:
         wish["refs"] = list(map(full_pattern, refs))
+    chosen = _checked_events(events or [PUSH])
+    if chosen != [PUSH]:
+        wish["events"] = chosen
     try:
         made = settled(
             write(url, "POST", "/hooks", wish, check_with=LIST_COMMAND),
@@ -184,9 +197,25 @@ def checked_name(name: str) -> str:
     return name
 
 
+def _checked_events(options: Sequence[str]) -> list[str]:
+    """An option may also list several events, separated by commas."""
+    named = {each.strip() for option in options for each in option.split(",")}
+    unknown = named.difference(EVENTS)
+    if unknown:
+        raise CommandError(
+            f"there is no event {min(unknown)!r}: choose among {', '.join(EVENTS)}", Exit.USAGE
+        )
+    return [each for each in EVENTS if each in named]
+
+
 def _target(hook: HookShown) -> str:
+    """Adds the format and the events, unless they are the defaults."""
     format_ = hook.get("format", "gitquorum")
-    return hook["target"] + ("" if format_ == "gitquorum" else f" ({format_})")
+    events = hook.get("events", [PUSH])
+    choices = [] if format_ == "gitquorum" else [format_]
+    if events != [PUSH]:
+        choices.append(", ".join(events))
+    return hook["target"] + (f" ({'; '.join(choices)})" if choices else "")
 
 
 def _state(hook: HookShown) -> str:

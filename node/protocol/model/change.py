@@ -43,6 +43,7 @@ PACKS_PER_REQUEST_MAX = 2048
 refer to objects in others."""
 UPDATES_PER_REQUEST_MAX = 25_000
 REQUESTS_PER_CHANGE_MAX = 64
+NOTE_LENGTH_MAX = 16_384
 REPLACED_MAX = 2048
 
 
@@ -199,6 +200,9 @@ class Request:
     object_format: ObjectFormat | Unset = UNSET
     """The object format chosen by the repository's creator.
     Set only in a creation request, from level 3 on."""
+    note: str | Unset = UNSET
+    """What the request does to a pull request (``pulls/notes.py``), from level 8 on.
+    It is informational: no safety rule uses it."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -218,6 +222,8 @@ class Request:
             )
         if self.lfs and (moves_refs or self.packs):
             raise ValueError("a request for large files or locks must not change refs or packs")
+        if self.note and len(self.note) > NOTE_LENGTH_MAX:
+            raise ValueError(f"a note must be at most {NOTE_LENGTH_MAX} characters long")
         if self.parent:
             check_repo_id(self.parent)
         if len(self.actor) > 256 or (self.key is not None and len(self.key) > 256):
@@ -415,6 +421,8 @@ class Change(_Remembered):
                 lines.append(f"access {request.access_version}")
             if request.object_format is not UNSET:
                 lines.append(f"format {request.object_format.value}")
+            if request.note is not UNSET:
+                lines.append(f"note {json.dumps(request.note)}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)

@@ -3,7 +3,7 @@ A hook is an access record; ``node/hooks`` sends its events. ``mirrors.py`` uses
 find and write records. Neither kind of hook is visible as the other."""
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import partial
@@ -13,6 +13,7 @@ import msgspec
 
 from node.access import hook_listing
 from node.access.edit import Changed, HookAbsent, new_hook
+from node.access.hook_events import EVENTS, PUSH, fields_for
 from node.access.hook_rights import Named, administers, of_pattern
 from node.access.hooks import (
     HOOKS_MAX,
@@ -95,13 +96,26 @@ class HookService:
         url: str,
         repos: Sequence[str],
         format_: Format | None = None,
+        events: Collection[str] = (PUSH,),
         **fields: object,
     ) -> NewHook:
         """Adds a hook. For ``fields``, see ``update``.
         Raises ``HookExists`` and the errors of ``AccessEdits.edit``."""
-        completed = partial(self._with_fields, fields={"url": url, **fields})
+        fields = {"url": url, **self._event_fields(events), **fields}
+        completed = partial(self._with_fields, fields=fields)
         hook, outcome = await self.create(by, name, url, repos, format_, completed)
         return NewHook(self._sender.delivery.secret(hook_name(name), hook), hook, outcome)
+
+    def _event_fields(self, events: Collection[str]) -> dict[str, object]:
+        """Unlike GitHub's API, this refuses events that would not be sent."""
+        unknown = set(events).difference(EVENTS)
+        if unknown or not events:
+            raise RecordRefused(f"choose one or more of these events: {', '.join(EVENTS)}")
+        level = self._levels.current.active
+        refusal = Feature.PULL_REQUESTS.refusal("a webhook for pull requests", level)
+        if refusal and set(events) != {PUSH}:
+            raise RecordRefused(refusal)
+        return fields_for(events)
 
     async def create(
         self,
@@ -257,8 +271,9 @@ class HookService:
                     f"invalid webhook secret: must be at most {SECRET_BYTES_MAX} bytes"
                 )
             fields = {**fields, "secret": delivery.encrypted(secret)}
-        if not self._levels.current.allows(Feature.UNUSED_EVENTS):
-            # The hook sends the same events without this field.
+        keeps_pushes = fields.get("pushes", hook.pushes)
+        if keeps_pushes and not self._levels.current.allows(Feature.UNUSED_EVENTS):
+            # At this level, the hook sends the same events without this field.
             fields = {**fields, "unused_events": ()}
         try:
             changed = msgspec.convert(msgspec.to_builtins(hook) | fields, Hook)

@@ -32,6 +32,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
+from node.protocol.unset import UNSET
 from node.replica.parts import Environment, Storage
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
@@ -333,6 +334,7 @@ class MetadataStore:
         txn: TxnId | None = None,
         *,
         atomic: bool,
+        note: str = "",
     ) -> Outcome:
         """Submits the pack. A concurrent garbage collection is harmless, because the pack depends
         only on the refs' current commits (K3)."""
@@ -358,6 +360,7 @@ class MetadataStore:
             packs=(pack,),
             marked=marked,
             dropped=dropped,
+            note=note or UNSET,
         )
         if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
             await self._storage.store.stage_inline([(pack, content)])

@@ -26,6 +26,7 @@ from node.pulls.requirements import Case, Judgment, approved_diffs, judge, only_
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
+from node.service.pulls.announcements import note_for
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
@@ -220,6 +221,7 @@ class Merges:
             atomic=True,
             options=(MISSING_FILES_OPTION,),
             say=keep,
+            note=await note_for(self._reader.store, register, stored, edited),
             txn=caller.take_txn(),
             source_bytes=len(pack),
         )

@@ -31,6 +31,7 @@ from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
+from node.service.pulls.announcements import note_for
 from node.service.pulls.reads import PullReader
 from node.service.pulls.store import Prepared, Stored, open_ref
 from node.service.read.incomplete import why_incomplete
@@ -201,11 +202,12 @@ class PullWriter:
     ) -> Written[Value] | None:
         register = attempt.register
         prepared = await self.prepare(attempt, before, edited, counter)
+        note = await note_for(self._reader.store, register, before, edited)
         size_bytes = size_of(prepared.built.pack) if _adds_text(before, edited) else 0
         with await self._quotas.reserve(caller.name.key, size_bytes):
             admit = partial(self.admit, caller, right)
             outcome = await self._metadata.submit(
-                caller.name, admit, register, prepared.built, atomic=True
+                caller.name, admit, register, prepared.built, atomic=True, note=note
             )
         if outcome.kind is OutcomeKind.REJECTED:
             return None

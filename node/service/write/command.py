@@ -71,6 +71,8 @@ class PushRequest:
     wait: ClientWait = field(default_factory=ClientWait)
     key: str | None = None
     """The idempotency key."""
+    note: str = ""
+    """See ``Request.note``."""
     searched_to: int | None = None
     """See ``Submitted.searched_to``."""
     arrival: Arrival | None = None

@@ -50,6 +50,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register, other_format
 from node.protocol.repack import size_of
 from node.protocol.transit import carried
+from node.protocol.unset import UNSET
 from node.replica.host import ReplicaHost
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
@@ -441,6 +442,7 @@ class Pushes:
             marked=push.marked,
             dropped=push.dropped,
             access_version=push.pusher.access_version,
+            note=push.request.note or UNSET,
         )
         return WriteRequest(
             ChangeKind.UPDATE,

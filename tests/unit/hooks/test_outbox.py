@@ -28,7 +28,7 @@ class Sending(Delivery):
         self.refused = refused
         self.now = 0.0
         self.sent = []
-        self.outbox = Outbox(0, ())
+        self.outbox = Outbox(0, hook=None)
         self._clock = SimpleNamespace(now=lambda: self.now)
         self.push(*refused)
 

@@ -1,0 +1,123 @@
+"""The payloads of the events of pull requests, reviews and comments."""
+
+from dataclasses import dataclass, replace
+
+from node.github.pulls import PullShapes
+from node.github.values import Json, timestamp
+from node.protocol.model.ids import Oid
+from node.pulls.commits import Moved
+from node.pulls.notes import Act
+from node.pulls.records import Anchor, Comment, Pull, Review
+
+_REACTIONS = ("total_count", "+1", "-1", "confused", "eyes", "heart", "hooray", "laugh", "rocket")
+_ISSUE_FIELDS = """
+    id node_id number title body state locked draft user author_association labels assignee
+    assignees milestone active_lock_reason created_at updated_at closed_at html_url comments_url
+"""
+
+
+@dataclass(frozen=True, slots=True)
+class Subject:
+    """What an event is about."""
+
+    act: Act
+    pull: Pull
+    by: str
+    review: Review | None
+    text: Comment | None
+    """The comment, or the review's text. A deleted comment is ``None``."""
+    before: str
+    """For ``synchronize``, the former head."""
+    former_base: tuple[str, Oid] | None
+
+
+def payload(shapes: PullShapes, subject: Subject) -> Json:
+    """``changes`` never has the former text, which its author may have wanted to remove."""
+    shapes = _with_usual_repository(shapes)
+    act = subject.act
+    pull = subject.pull
+    shown: Json = {"action": act.action}
+    if act.action == "edited":
+        shown["changes"] = {}
+    match act.event:
+        case "pull_request":
+            shown |= _of_request(shapes, subject)
+        case "pull_request_review":
+            shown["review"] = _review(shapes, subject)
+            shown["pull_request"] = shapes.summary(pull)
+        case "pull_request_review_comment":
+            shown["comment"] = _line_comment(shapes, subject)
+            shown["pull_request"] = shapes.summary(pull)
+        case "issue_comment":
+            comment = shapes.conversation_comment(pull, subject.text or _deleted(subject))
+            shown["comment"] = _without_reactions(comment) | {"performed_via_github_app": None}
+            shown["issue"] = _issue(shapes, pull)
+    return shown | {"repository": shapes.repository, "sender": shapes.user(subject.by)}
+
+
+def _with_usual_repository(shapes: PullShapes) -> PullShapes:
+    """Converts the repository of a ``push`` event, which alone has numbers for its times."""
+    shown = shapes.repository
+    times = {name: timestamp(shown[name]) for name in ("created_at", "pushed_at")}
+    return replace(shapes, repository=shown | times | {"url": shapes.api_url, "disabled": False})
+
+
+def _of_request(shapes: PullShapes, subject: Subject) -> Json:
+    pull = subject.pull
+    shown: Json = {"number": pull.number, "pull_request": shapes.full(pull, pull.size)}
+    if subject.before:
+        shown |= {"before": subject.before, "after": pull.head_oid}
+    if subject.act.login:
+        shown["requested_reviewer"] = shapes.user(subject.act.login)
+    if subject.former_base:
+        name, oid = subject.former_base
+        shown["changes"] = {"base": {"ref": {"from": name}, "sha": {"from": oid}}}
+    return shown
+
+
+def _review(shapes: PullShapes, subject: Subject) -> Json:
+    """Unlike the REST API, events spell the state in lower case."""
+    assert subject.review is not None, "a review is never deleted"
+    body = subject.text.body if subject.text else ""
+    shown = shapes.review(subject.pull, subject.review, body)
+    return shown | {"state": shown["state"].lower(), "body": body or None}
+
+
+def _line_comment(shapes: PullShapes, subject: Subject) -> Json:
+    """Lines are not followed through pushes here, so only a comment on the head has a ``line``."""
+    pull = subject.pull
+    nowhere = Anchor("", "RIGHT", 0, pull.head_oid, pull.base_oid, "")
+    comment = subject.text or _deleted(subject, nowhere)
+    anchor = comment.anchor or nowhere
+    moved = None
+    if subject.text and anchor.head == pull.head_oid:
+        moved = Moved(anchor.line, anchor.start_line, anchor.position)
+    absent = {"line": None, "position": None, "original_position": 0}
+    return absent | _without_reactions(shapes.line_comment(pull, comment, moved))
+
+
+def _deleted(subject: Subject, anchor: Anchor | None = None) -> Comment:
+    """Only the ID and the author of a deleted comment are known."""
+    at_ms = subject.pull.updated_ms
+    return Comment(subject.act.id, subject.act.login, "", at_ms, at_ms, anchor=anchor)
+
+
+def _issue(shapes: PullShapes, pull: Pull) -> Json:
+    """On GitHub, a request's conversation belongs to an issue with the same number."""
+    request = shapes.full(pull, pull.size)
+    url = request["issue_url"]
+    links = ("url", "html_url", "diff_url", "patch_url", "merged_at")
+    issue = {name: request[name] for name in _ISSUE_FIELDS.split()} | {
+        "url": url,
+        "repository_url": shapes.api_url,
+        "labels_url": f"{url}/labels{{/name}}",
+        "events_url": f"{url}/events",
+        "comments": request["comments"],
+        "pull_request": {name: request[name] for name in links},
+    }
+    return _without_reactions(issue)
+
+
+def _without_reactions(shown: Json) -> Json:
+    reactions = {"url": f"{shown['url']}/reactions", **dict.fromkeys(_REACTIONS, 0)}
+    return shown | {"reactions": reactions}

@@ -1,0 +1,138 @@
+"""The body of a pull request's event, in each format.
+
+The state and the commits are those of the event's time. Texts are always the present ones, so a
+text that was replaced or deleted is never sent afterwards.
+"""
+
+from typing import NamedTuple, Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from node.access.hooks import Format
+from node.github import pull_events
+from node.github.pull_events import Subject
+from node.github.pulls import PullShapes
+from node.github.values import Json
+from node.hooks import slack
+from node.hooks.request_events import Pushed, RequestEvent
+from node.protocol.model.object_format import ObjectFormat
+from node.protocol.model.register import Register
+from node.pulls.records import Comment, Pull, Summary
+
+
+class Present(NamedTuple):
+    pull: Pull
+    text: Comment | None
+    """The event's comment, or the text of its review, unless there is none now."""
+
+
+class PullRecords(Protocol):
+    """What webhooks need from ``service/pulls``, a higher layer. Methods raise ``NodeError``."""
+
+    async def open_summaries(self, register: Register) -> list[Summary]: ...
+
+    async def present(self, register: Register, number: int, identifier: int) -> Present: ...
+
+
+def body(
+    format_: Format | None, shapes: PullShapes, event: RequestEvent, present: Present
+) -> bytes | None:
+    """Returns ``None`` for a comment that was deleted since. Its deletion is a later event."""
+    subject = _subject(event, present)
+    if subject is None:
+        return None
+    match format_:
+        case "github":
+            return msgspec.json.encode(pull_events.payload(shapes, subject))
+        case "slack":
+            return slack.message(slack.request_line(shapes, subject))
+        case _:
+            kind = f"{event.act.event}.{event.act.action}"
+            return msgspec.json.encode({"type": kind, "data": _data(shapes, subject, event)})
+
+
+def _subject(event: RequestEvent, present: Present) -> Subject | None:
+    act = event.act
+    review = next((each for each in present.pull.reviews if each.id == act.id), None)
+    if review and act.action == "submitted":
+        review = replace(review, dismissal=None)
+    if act.id and act.action != "deleted" and not (review or present.text):
+        return None
+
+    cause = event.cause
+    before = ""
+    former_base = None
+    if isinstance(cause, Pushed):
+        before = ObjectFormat.of(cause.new).spelled(cause.old)
+    elif act.action == "edited":
+        former_base = cause.former_base
+    return Subject(
+        act=act,
+        pull=_at_the_time(event, present.pull),
+        by=event.by,
+        review=review,
+        text=present.text,
+        before=before,
+        former_base=former_base,
+    )
+
+
+def _at_the_time(event: RequestEvent, pull: Pull) -> Pull:
+    cause = event.cause
+    pull = replace(pull, base=cause.base, updated_ms=event.at_ms)
+    if isinstance(cause, Pushed):
+        return replace(pull, state="open", evidence=None, head_oid=cause.new)
+    is_closing = event.act.action == "closed"
+    return replace(
+        pull,
+        state=cause.state,
+        draft=cause.draft,
+        head_oid=cause.head_oid,
+        base_oid=cause.base_oid,
+        closed_ms=event.at_ms if is_closing else min(pull.closed_ms or event.at_ms, event.at_ms),
+        evidence=pull.evidence if cause.state == "merged" else None,
+    )
+
+
+def _data(shapes: PullShapes, subject: Subject, event: RequestEvent) -> Json:
+    act = subject.act
+    pull = subject.pull
+    text = subject.text
+    data: Json = {
+        "repository": shapes.repository["full_name"],
+        "id": shapes.key,
+        "version": event.version,
+        "by": subject.by,
+        "pull_request": {
+            "number": pull.number,
+            "url": shapes.page(pull),
+            "author": pull.author,
+            "title": pull.title,
+            "body": pull.body or "",
+            "state": pull.state,
+            "draft": pull.draft,
+            "head": pull.head,
+            "base": pull.base,
+            "head_commit": pull.head_oid,
+            "merge_commit": pull.evidence.commit if pull.evidence else None,
+        },
+    }
+    if subject.review:
+        data["review"] = {
+            "id": act.id,
+            "author": subject.review.author,
+            "verdict": subject.review.verdict,
+            "commit": subject.review.head,
+            "body": text.body if text else "",
+        }
+    elif text:
+        place = {"path": text.anchor.path, "line": text.anchor.line} if text.anchor else {}
+        data["comment"] = {"id": act.id, "author": text.author, "body": text.body, **place}
+    elif act.id:
+        data["comment"] = {"id": act.id, "author": act.login, "body": ""}
+    elif act.login:
+        data["reviewer"] = act.login
+    elif subject.before:
+        data["before"] = subject.before
+    return data

@@ -1,0 +1,118 @@
+"""Finds the events of pull requests in a repository's history.
+
+A write of a request leaves a note there (``pulls/notes.py``). A push leaves none, and knows nothing
+of requests: it gives a ``synchronize`` event for each request that was open on its branch at that
+version. A restore, a recovery and an import write no notes, so they announce nothing.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from node.access.hooks import Hook
+from node.access.ref_patterns import lookup
+from node.access.rules import client_of
+from node.hooks.events import EventHistory
+from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
+from node.pulls import notes
+from node.pulls.notes import Act, Note
+from node.pulls.records import Summary, branch_ref
+
+_SYNCHRONIZE = Act("pull_request", "synchronize")
+
+
+class Pushed(NamedTuple):
+    """A push to the branch of an open request."""
+
+    base: str
+    old: Oid
+    new: Oid
+
+
+class RequestEvent(NamedTuple):
+    id: str
+    """It is the same on every node, and in every attempt."""
+    number: int
+    act: Act
+    cause: Note | Pushed
+    by: str
+    at_ms: int
+    version: int
+
+
+class RequestHistory:
+    """Reads one repository's changes for one hook, in order. It has read those up to ``end``."""
+
+    def __init__(self, hook: Hook, start: int) -> None:
+        self.end = start
+        self._wanted = hook.request_events
+        self._matches = lookup(dict.fromkeys(hook.refs or ("refs/*",), "reported"))
+        self._bases: dict[RefName, dict[int, str]] = {}
+        """For each branch, the numbers and the bases of its requests that are open at ``end``."""
+        self._restored_at = 0
+        """The last version that has put back requests. Earlier pushes have not changed them."""
+
+    async def rewind(self, past: EventHistory, version: int, opened: Sequence[Summary]) -> None:
+        """Works out which requests were open at ``end``, from those that are ``opened`` at a later
+        version. Call it once, before ``read``."""
+        first: dict[int, tuple[str, str, bool]] = {}
+        async for change in past.changes(self.end, version):
+            for request in change.requests:
+                if request.note:
+                    note = notes.decode(request.note)
+                    base = note.former_base[0] if note.former_base else note.base
+                    first.setdefault(note.number, (note.head, base, note.was_open))
+                elif any(map(_restores, request.updates)):
+                    self._restored_at = change.position.version
+        present = {each.number: (each.head, each.base, True) for each in opened}
+        for number, (head, base, is_open) in (present | first).items():
+            self._set(number, head, base, is_open=is_open)
+
+    def read(self, change: Change) -> list[RequestEvent]:
+        """Returns the events of the change that follows ``end``."""
+        self.end = change.position.version
+        return [
+            RequestEvent(
+                id=f"{change.repository} {request.txn} {number} {index}",
+                number=number,
+                act=act,
+                cause=cause,
+                by=client_of(request.actor) or request.actor,
+                at_ms=request.at_ms,
+                version=self.end,
+            )
+            for request in change.requests
+            for number, index, act, cause in self._acts(request)
+            if act.event in self._wanted and self._matches(branch_ref(cause.base))
+        ]
+
+    def _acts(self, request: Request) -> Iterator[tuple[int, int, Act, Note | Pushed]]:
+        """Yields each act with its request's number, and its place among that request's acts."""
+        if request.note:
+            note = notes.decode(request.note)
+            self._set(note.number, note.head, note.base, is_open=note.state == "open")
+            for index, act in enumerate(note.acts, start=1):
+                yield note.number, index, act, note
+
+        is_restored = (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
+        if is_restored or self.end <= self._restored_at or not self._bases:
+            return
+        for update in request.updates:
+            if update.ref in self._bases and update.new not in (update.old, ZERO_OID):
+                for number, base in sorted(self._bases[update.ref].items()):
+                    yield number, 0, _SYNCHRONIZE, Pushed(base, update.old, update.new)
+
+    def _set(self, number: int, head: str, base: str, *, is_open: bool) -> None:
+        bases = self._bases.setdefault(branch_ref(head), {})
+        bases[number] = base
+        if not is_open:
+            del bases[number]
+        if not bases:
+            del self._bases[branch_ref(head)]
+
+
+def _restores(update: RefUpdate) -> bool:
+    """Without a note, only a restore or a recovery creates an index of open requests."""
+    return update.old == ZERO_OID and update.ref.startswith(f"{PULLS_PREFIX}open/")

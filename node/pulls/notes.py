@@ -1,0 +1,155 @@
+"""What a write has done to a pull request. The note stays in the repository's history, from which
+webhooks are sent.
+
+History is kept for good, so a note has no text that somebody may want to remove. It names reviews
+and comments by their IDs, and an event takes their texts from the present record. Earlier records
+are never needed, so garbage collection cannot lose an event.
+"""
+
+from collections.abc import Iterator, Sequence
+from typing import Literal
+
+import msgspec
+from msgspec import Struct
+
+from node.access.hook_events import RequestEventName
+from node.protocol.model.ids import Oid
+from node.pulls.edits import Edited
+from node.pulls.records import Comment, Pull, State
+
+Action = Literal[
+    "opened",
+    "reopened",
+    "closed",
+    "edited",
+    "synchronize",
+    "ready_for_review",
+    "converted_to_draft",
+    "review_requested",
+    "review_request_removed",
+    "submitted",
+    "dismissed",
+    "created",
+    "deleted",
+]
+
+
+class Act(Struct, frozen=True, array_like=True, omit_defaults=True):
+    """One thing that was done, in the words of GitHub's events."""
+
+    event: RequestEventName
+    action: Action
+    id: int = 0
+    """The review or the comment."""
+    login: str = ""
+    """The requested reviewer, or the author of a deleted comment."""
+
+
+class Note(Struct, frozen=True, omit_defaults=True):
+    """The acts of one write, in order, and how that write has left the request."""
+
+    number: int
+    acts: tuple[Act, ...]
+    state: State
+    head: str
+    base: str
+    head_oid: Oid
+    base_oid: Oid
+    draft: bool = False
+    former_base: tuple[str, Oid] | None = None
+    """The name and the tip of the base that this write has replaced."""
+
+    @property
+    def was_open(self) -> bool:
+        """Whether the request was open before this write."""
+        actions = {act.action for act in self.acts}
+        if actions & {"opened", "reopened"}:
+            return False
+        return "closed" in actions or self.state == "open"
+
+
+_DECODER = msgspec.json.Decoder(Note)
+
+
+def decode(text: str) -> Note:
+    return _DECODER.decode(text)
+
+
+def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> str:
+    """Returns the note for a write, or an empty string if it has nothing to announce.
+    ``removed`` has the comments and the texts of reviews that the write removes."""
+    pull = edited.pull
+    acts = [Act("pull_request", "opened")]
+    former_base = None
+    if before:
+        acts = [
+            *(Act("pull_request", action) for action in _actions(before, pull)),
+            *_of_reviewers(before, pull),
+            *_of_reviews(before, pull),
+            *_of_texts(before, edited.comments, removed),
+        ]
+        if before.base != pull.base:
+            former_base = before.base, before.base_oid
+    if not acts:
+        return ""
+    note = Note(
+        number=pull.number,
+        acts=tuple(acts),
+        state=pull.state,
+        head=pull.head,
+        base=pull.base,
+        head_oid=pull.head_oid,
+        base_oid=pull.base_oid,
+        draft=pull.draft,
+        former_base=former_base,
+    )
+    return msgspec.json.encode(note).decode()
+
+
+def _actions(before: Pull, pull: Pull) -> Iterator[Action]:
+    if pull.is_open and not before.is_open:
+        yield "reopened"
+    if (pull.title, pull.body, pull.base) != (before.title, before.body, before.base):
+        yield "edited"
+    if pull.draft != before.draft:
+        yield "converted_to_draft" if pull.draft else "ready_for_review"
+    if before.is_open and not pull.is_open:
+        yield "closed"
+
+
+def _of_reviewers(before: Pull, pull: Pull) -> Iterator[Act]:
+    """New reviewers are found by their place, as that write also updates the names of renamed
+    accounts. A reviewer who answers leaves the list without an event."""
+    for login in pull.reviewers[len(before.reviewers) :]:
+        yield Act("pull_request", "review_requested", login=login)
+    if len(pull.reviewers) < len(before.reviewers) and len(pull.reviews) == len(before.reviews):
+        for login in before.reviewers:
+            if login not in pull.reviewers:
+                yield Act("pull_request", "review_request_removed", login=login)
+
+
+def _of_reviews(before: Pull, pull: Pull) -> Iterator[Act]:
+    for earlier, review in zip(before.reviews, pull.reviews, strict=False):
+        if review.dismissal and not earlier.dismissal:
+            yield Act("pull_request_review", "dismissed", review.id)
+    for review in pull.reviews[len(before.reviews) :]:
+        yield Act("pull_request_review", "submitted", review.id)
+
+
+def _of_texts(
+    before: Pull, written: Sequence[Comment], removed: Sequence[Comment]
+) -> Iterator[Act]:
+    known = {each.id for each in before.comments} | {each.id for each in before.reviews}
+    for comment in (*written, *removed):
+        if comment.kind == "review":
+            if comment.id in known:
+                yield Act("pull_request_review", "edited", comment.id)
+        elif comment in removed:
+            yield Act(_event_of(comment), "deleted", comment.id, comment.author)
+        else:
+            action: Action = "edited" if comment.id in known else "created"
+            yield Act(_event_of(comment), action, comment.id)
+
+
+def _event_of(comment: Comment) -> RequestEventName:
+    return "pull_request_review_comment" if comment.kind == "line" else "issue_comment"

@@ -1,0 +1,35 @@
+"""Connects pull requests to webhooks: the note of each write, and the records for its events."""
+
+from node.hooks.request_bodies import Present
+from node.protocol.model.register import Register
+from node.pulls import notes
+from node.pulls.edits import Edited
+from node.pulls.records import Summary
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import PullStore, Stored
+
+
+async def note_for(
+    store: PullStore, register: Register, before: Stored | None, edited: Edited | None
+) -> str:
+    if edited is None:
+        return ""
+    if before is None:
+        return notes.encode(None, edited, ())
+    ids = {each.id for each in before.pull.comments} - {each.id for each in edited.pull.comments}
+    return notes.encode(before.pull, edited, await store.comments(register, before, ids))
+
+
+class AnnouncedPulls:
+    """Implements ``PullRecords``."""
+
+    def __init__(self, reader: PullReader) -> None:
+        self._reader = reader
+
+    async def open_summaries(self, register: Register) -> list[Summary]:
+        return await self._reader.open_summaries(register)
+
+    async def present(self, register: Register, number: int, identifier: int) -> Present:
+        stored = await self._reader.get(register, number)
+        comments = await self._reader.store.comments(register, stored, [identifier])
+        return Present(stored.pull, comments[0] if comments else None)
