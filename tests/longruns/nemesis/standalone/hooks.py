@@ -8,7 +8,8 @@ Bob has a hook for a group's repositories that still belongs to him, as after an
 leaves the group. He keeps access to all but a few secret repositories, which also get pushes.
 Nothing may connect to the *trap*, a server missing from ``hook_targets``. Some redirects and an
 imported hook point to the trap, which is also set as the nodes' HTTP proxy. The receiver is down at
-the end of the run. Meanwhile ``ref_order.py`` checks a hook in GitHub's format.
+the end of the run. Meanwhile ``ref_order.py`` checks a hook in GitHub's format, and
+``request_order.py`` one for pull requests.
 """
 
 import argparse
@@ -33,6 +34,7 @@ from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from tests.longruns.nemesis.standalone.ref_order import RefOrder
+from tests.longruns.nemesis.standalone.request_order import RequestOrder
 from tests.support.cluster.lab import Lab, lab
 from tests.support.fakes.hooks import HttpReceiver, Posted
 from tests.support.farm import Client, optional_farm
@@ -237,11 +239,16 @@ class Run:
 
 
 def run(options: argparse.Namespace) -> dict[str, Any]:
-    with HttpReceiver() as trap, HttpReceiver() as receiver, HttpReceiver() as github:
+    with (
+        HttpReceiver() as trap,
+        HttpReceiver() as receiver,
+        HttpReceiver() as github,
+        HttpReceiver() as pulls,
+    ):
         judge = Judge(options.seed, trap.url)
         receiver.answer = judge.answer
         os.environ |= {
-            "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url, github.url]),
+            "GITQUORUM_HOOK_TARGETS": json.dumps([receiver.url, github.url, pulls.url]),
             "http_proxy": trap.url,
             "no_proxy": "",
         }
@@ -249,7 +256,9 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
             done = Run(cluster, judge, options)
             done.prepare(f"{receiver.url}/events", trap.url)
             order = RefOrder(cluster, github, options.seed)
-            with optional_farm(done.farm_client(), seed=options.seed), order.pushing():
+            requests = RequestOrder(cluster, pulls, options.seed)
+            farm = optional_farm(done.farm_client(), seed=options.seed)
+            with farm, order.pushing(), requests.writing():
                 pushing = pool.map(
                     done.push, [range(first, options.pushes, CLIENTS) for first in range(CLIENTS)]
                 )
@@ -270,6 +279,7 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
                 )
             back_s = time.monotonic() - back_at
             order.check_end()
+            requests.check_end()
             logs = [
                 path.read_text(errors="replace")
                 for node in cluster.nodes
@@ -295,7 +305,8 @@ def run(options: argparse.Namespace) -> dict[str, Any]:
         "repositories_behind_at_return": behind,
         "all_current_after_s": round(back_s, 2),
         "github_events": dict(order.fates),
-        "violations": judge.violations + order.violations + wrong,
+        "request_events": dict(requests.fates),
+        "violations": judge.violations + order.violations + requests.violations + wrong,
     }
 
 
