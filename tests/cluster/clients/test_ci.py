@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import tarfile
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 
 import pytest
 import urllib3
@@ -42,13 +42,15 @@ def needs(program):
     return pytest.mark.skipif(is_missing, reason=f"{program} is missing; run: make test-tools")
 
 
-pytestmark = [pytest.mark.long, needs("haproxy")]
+pytestmark = [pytest.mark.long, pytest.mark.loopback_only, needs("haproxy")]
 
 
 class Team:
     """An admin's shell, and a working copy of ``acme/web``."""
 
     def __init__(self, folder, stack):
+        self.folder = folder
+        self.stack = stack
         port = free_port_range(2)
         self.site = f"http://127.0.0.1:{port}"
         ci = f"http://127.0.0.1:{port + 1}"
@@ -111,9 +113,19 @@ class Team:
     def api(self, path):
         return self.get(f"{self.site}/api/v3/repos/acme/web/{path}").json()
 
+    def send(self, method, path, body, token=None):
+        """Returns the status of a write through GitHub's API, and its message."""
+        url = f"{self.site}/api/v3/repos/acme/web/{path}"
+        headers = {"Authorization": f"Bearer {token or self.token}"}
+        answer = urllib3.request(method, url, json=body, headers=headers)
+        return answer.status, answer.json().get("message")
+
     def build(self, branch):
         """Pushes to the branch, and returns the result that CI reports."""
         self.work.git("push", "origin", f"HEAD:refs/heads/{branch}")
+        return self.result()
+
+    def result(self):
         path = f"commits/{self.work.tip()}/status"
         wait(lambda: self.api(path)["state"] != "pending", 120, "the build has ended")
         return self.api(path)["state"]
@@ -129,11 +141,11 @@ def team(tmp_path):
         yield Team(tmp_path, stack)
 
 
-@pytest.fixture
-def buildbot(team, tmp_path):
+@contextmanager
+def buildbot(team, hook):
     team.run(team.block("token create builds"))
-    (secret,) = re.findall(r"whsec_\S+", team.run(team.block("hook add")))
-    (tmp_path / "master.cfg").write_text(team.block("BuildmasterConfig"))
+    (secret,) = re.findall(r"whsec_\S+", team.run(team.block(f"hook add {hook}")))
+    (team.folder / "master.cfg").write_text(team.block("BuildmasterConfig"))
     # On busy cores, Buildbot starts more slowly than its command expects.
     team.run(f"HOOK_SECRET={secret}; export START_TIMEOUT=100")
     try:
@@ -144,10 +156,10 @@ def buildbot(team, tmp_path):
 
 
 @needs("buildbot")
-@pytest.mark.usefixtures("buildbot")
 def test_only_commits_that_buildbot_has_passed_reach_main_even_if_a_node_dies(team):
+    team.stack.enter_context(buildbot(team, "builds"))
     team.run(team.block("hook test"))
-    team.run(team.block("repo protect"))
+    team.run(team.block("main --status"))
 
     team.commit("false")
     assert team.build("red") == "failure"
@@ -165,6 +177,36 @@ def test_only_commits_that_buildbot_has_passed_reach_main_even_if_a_node_dies(te
     assert team.build("large") == "success"
     team.work.git("push", "origin", "main")
     assert team.api("branches/main")["commit"]["sha"] == team.work.tip()
+
+
+@needs("buildbot")
+def test_a_request_is_merged_once_buildbot_has_passed_its_head_even_if_a_node_dies(team):
+    team.stack.enter_context(buildbot(team, "requests"))
+    team.run(team.block("main --approvals"))
+    carol = team.cluster.cli("user", "add", "carol", "--admin", "--json").json()["token"]
+
+    def approve_and_merge():
+        assert team.send("POST", "pulls/1/reviews", {"event": "APPROVE"}, carol)[0] == 200
+        return team.send("PUT", "pulls/1/merge", {})
+
+    team.commit("false")
+    team.work.git("push", "origin", "HEAD:refs/heads/topic")
+    assert team.send("POST", "pulls", {"title": "Test", "head": "topic", "base": "main"})[0] == 201
+    assert team.result() == "failure"
+    status, reason = approve_and_merge()
+    assert status == 405
+    assert "ci/build" in reason
+
+    senders = wait(lambda: list(filter(team.has_sent_events, NODES)), 30, "an event is counted")
+    team.cluster.kill(senders[0])
+    team.commit("true")
+    assert team.build("topic") == "success"
+    assert approve_and_merge()[0] == 200
+    assert team.api("commits/main")["parents"][1]["sha"] == team.work.tip()
+
+    log = (team.folder / "twistd.log").read_text()
+    assert "Received 1 changes from GitHub PR #1" in log
+    assert "Failed fetching PR" not in log
 
 
 @needs("goreleaser")
