@@ -8,13 +8,11 @@ import secrets
 from bisect import insort
 from collections import Counter
 from collections.abc import Mapping
-from contextlib import aclosing
 from dataclasses import replace
 from datetime import datetime
 from functools import partial
 from typing import NamedTuple, Protocol
 from urllib.parse import urlencode
-from weakref import WeakKeyDictionary
 
 import msgspec
 
@@ -29,12 +27,13 @@ from node.github import repositories
 from node.github.hooks import ping
 from node.github.pulls import PullShapes
 from node.github.values import Json
-from node.hooks import commits, github, request_bodies, signatures, slack
+from node.hooks import commits, github, outboxes, request_bodies, signatures, slack
 from node.hooks.backlog import Waiting, id_of
 from node.hooks.events import EventHistory, Movement
 from node.hooks.outbox import Outbox, RefEvent, order
+from node.hooks.outboxes import Outboxes
 from node.hooks.request_bodies import PullRecords
-from node.hooks.request_events import RequestEvent, RequestHistory
+from node.hooks.request_events import RequestEvent
 from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges, Reception
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId
@@ -47,10 +46,6 @@ from node.replica.reads import Reader
 from node.replica.replicas import Replicas
 
 WRITE_OUT_S = 10.0
-TURN_EVENTS_MAX = 100
-"""The number of an outbox's events after which a delivery gives up its slot."""
-WAITING_EVENTS_MAX = 250_000
-"""While a node's outboxes hold this many events, none grows beyond ``TURN_EVENTS_MAX``."""
 
 _NOTHING = Reception(204, "there was nothing to send")
 
@@ -93,6 +88,9 @@ class Superseded(Exception):
 class Delivery:
     """Builds and sends the events of one node."""
 
+    _pulls: PullRecords
+    """The runtime sets it before any delivery."""
+
     def __init__(
         self,
         env: Environment,
@@ -112,9 +110,7 @@ class Delivery:
         self._access = access
         self._edges = edges
         self._reader = Reader(env, cluster)
-        self._outboxes = WeakKeyDictionary[Waiting, Outbox]()
-        """An outbox ends with its entry in the backlog, which is when the cursor advances."""
-        self._pulls: PullRecords | None = None
+        self._outboxes = Outboxes()
 
     def subscribe_to_pulls(self, pulls: PullRecords) -> None:
         self._pulls = pulls
@@ -225,16 +221,16 @@ class Delivery:
 
         outbox = outbox or Outbox(start, hook)
         if hook.format == "github":
-            self._outboxes[waiting] = outbox
-            await self._fill(outbox, past, moved, deleted_at)
+            self._outboxes.keep(waiting, outbox)
+            await self._outboxes.add_pushes(outbox, past, moved, deleted_at)
         else:
             result = await self._send_movement(name, hook, register, moved, version)
             if not (result.reception.ok and hook.request_events and register.exists and is_live):
                 return result
-            self._outboxes[waiting] = outbox
+            self._outboxes.keep(waiting, outbox)
             outbox.end = result.version
         if hook.request_events:
-            await self._fill_requests(outbox, past, register)
+            await self._outboxes.add_requests(outbox, past, register, self._pulls)
         return await self._send_due(name, hook, register, outbox)
 
     async def _send_movement(
@@ -312,55 +308,16 @@ class Delivery:
             raise ReadUnavailable("the current access rights are not known on this node")
         return ruling is Ruling.ALLOWED
 
-    async def _fill(
-        self, outbox: Outbox, past: EventHistory, moved: Movement, deleted_at: int
-    ) -> None:
-        """Adds ``moved`` and the changes that it has left out, as far as there is room."""
-        while self._has_room(outbox, moved):
-            outbox.add(moved)
-            if not moved.changes_left_out:
-                return
-            moved = await past.movement(outbox.end, moved.end, deleted_at, outbox.hook.refs)
-        if not outbox.events:
-            raise ReadUnavailable(
-                f"this node has reached its limit of {WAITING_EVENTS_MAX:,} waiting webhook events"
-            )
-
-    def _has_room(self, outbox: Outbox, moved: Movement) -> bool:
-        added = sum(ref not in outbox.events for ref in moved.refs)
-        return not added or added <= self._room(outbox)
-
-    def _room(self, outbox: Outbox) -> int:
-        waiting = sum(each.size for each in self._outboxes.values())
-        return max(TURN_EVENTS_MAX - outbox.size, WAITING_EVENTS_MAX - waiting)
-
-    async def _fill_requests(self, outbox: Outbox, past: EventHistory, register: Register) -> None:
-        """Adds the events of pull requests up to the outbox's end, as far as there is room."""
-        assert self._pulls is not None, "the runtime subscribes before it starts"
-        if outbox.requests is None:
-            requests = RequestHistory(outbox.hook, max(outbox.start, register.deleted_at_version))
-            if "pull_request" in outbox.hook.request_events:
-                opened = await self._pulls.open_summaries(register)
-                await requests.rewind(past, register.position.version, opened)
-            outbox.requests = requests
-
-        size_max = outbox.size + self._room(outbox)
-        async with aclosing(past.changes(outbox.requests.end, outbox.end)) as changes:
-            async for change in changes:
-                if outbox.size >= size_max:
-                    return
-                outbox.enqueue(outbox.requests.read(change))
-
     async def _send_due(
         self, name: str, hook: Hook, register: Register, outbox: Outbox
     ) -> DeliveryResult | Unfinished:
-        due = outbox.due(register.head, self._clock.now(), TURN_EVENTS_MAX)
+        due = outbox.due(register.head, self._clock.now(), outboxes.TURN_EVENTS_MAX)
         branch_at = {}
         if any(event.ref.startswith("refs/tags/") for event in due):
             branch_at = await offloaded(register.refs, partial(github.branches_by_tip, register))
 
         receptions = {}
-        for _ in range(TURN_EVENTS_MAX):
+        for _ in range(outboxes.TURN_EVENTS_MAX):
             if not due:
                 break
             event = due.pop(0)
@@ -417,7 +374,6 @@ class Delivery:
         self, name: str, hook: Hook, register: Register, event: RequestEvent
     ) -> Reception:
         """Reads the texts with a majority, so that none is sent after its deletion."""
-        assert self._pulls is not None, "the runtime subscribes before it starts"
         key = register.repository
         newest = await self._reader.linearizable(await self._replicas.get(key))
         self._check_current(name, hook, register, newest)

@@ -8,7 +8,7 @@ import pytest
 from githubkit.webhooks import parse
 
 from node.access.hook_events import EVENTS, REQUEST_EVENTS
-from node.hooks import delivery
+from node.hooks import outboxes
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
@@ -18,7 +18,7 @@ from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
-from tests.support.pulls import Team, team
+from tests.support.pulls import team
 from tests.support.waiting import until
 from tests.unit.hooks.hook_cluster import TARGET
 
@@ -165,7 +165,7 @@ async def test_every_act_is_announced_in_each_format_and_only_to_hooks_that_ask(
         assert sent["issue_comment.deleted"]["comment"]["user"]["login"] == "rita"
         merged = sent["pull_request.closed"]["pull_request"]
         by_rest = await t.rita.get("pulls/1")
-        assert merged.keys() == by_rest.keys()
+        assert by_rest.keys() - merged.keys() == {"review_decision"}
         assert (merged["merged"], merged["merge_commit_sha"]) == (True, await t.tip())
 
         own = [each for each in hooks.bodies("own") if each["type"] != "repository.changed"]
@@ -189,8 +189,8 @@ async def test_every_act_is_announced_in_each_format_and_only_to_hooks_that_ask(
 async def test_a_backlog_outlasts_garbage_collection_and_brings_back_no_removed_text(
     tmp_path, capsys, monkeypatch
 ):
-    monkeypatch.setattr(delivery, "TURN_EVENTS_MAX", 2)
-    monkeypatch.setattr(delivery, "WAITING_EVENTS_MAX", 2)
+    monkeypatch.setattr(outboxes, "TURN_EVENTS_MAX", 2)
+    monkeypatch.setattr(outboxes, "WAITING_EVENTS_MAX", 2)
     async with watched(tmp_path, **SOON) as (t, hooks), terminal(t.site, capsys) as shell:
         await hooks.add("ci")
         hooks.refuse()
@@ -260,13 +260,18 @@ async def test_a_refused_event_holds_up_only_its_own_request(tmp_path):
         assert len(set(map(str, hooks.bodies("own")))) == len(hooks.posts("own"))
 
 
-async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_rights(tmp_path):
+async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_rights(
+    tmp_path, monkeypatch
+):
     async with watched(tmp_path) as (t, hooks):
         body = {"config": {"url": f"{TARGET}/ci", "content_type": "json"}}
         hook = (await t.ada("POST", "hooks", body, 201)).json
         await t.propose("topic")
         await comment(t, 1, "Before it asked")
         await hooks.settle()
+        with monkeypatch.context() as earlier:
+            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
+            await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issue_comment"]}, 422)
         changed = await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issue_comment"]})
         assert changed.json["events"] == ["issue_comment"]
         await t.ada("PATCH", f"hooks/{hook['id']}", {"events": ["issues"]}, 422)

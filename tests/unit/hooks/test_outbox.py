@@ -39,7 +39,7 @@ class Sending(Delivery):
     async def run(self, seconds):
         end = self.now + seconds
         while self.now < end:
-            await self._send_each_ref("ci", None, SimpleNamespace(head=MAIN), self.outbox)
+            await self._send_due("ci", None, SimpleNamespace(head=MAIN), self.outbox)
             pause = self.outbox.pause
             self.now = min(end, max(self.now + PAUSE_S, pause.again_at if pause else 0))
 

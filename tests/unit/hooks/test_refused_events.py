@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from node.access.edit import HookExists
-from node.hooks import delivery, events
+from node.hooks import events, outboxes
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command
@@ -71,7 +71,7 @@ def _set(refs, ref, tip):
 @simulated
 async def test_everything_acceptable_arrives_in_order_and_the_rest_follows(seed, monkeypatch):
     monkeypatch.setattr(events, "CHANGES_MAX", 3)
-    monkeypatch.setattr(delivery, "TURN_EVENTS_MAX", 3)
+    monkeypatch.setattr(outboxes, "TURN_EVENTS_MAX", 3)
     chance = Random(seed)
     refs = [MAIN, TOPIC, *ODD]
     statuses = Counter()
@@ -148,7 +148,7 @@ async def test_the_next_sender_reports_a_ref_that_has_moved_back():
 
 @simulated
 async def test_a_ref_passes_more_refused_refs_than_one_turn_sends():
-    tags = [f"refs/tags/a{number}" for number in range(delivery.TURN_EVENTS_MAX + 20)]
+    tags = [f"refs/tags/a{number}" for number in range(outboxes.TURN_EVENTS_MAX + 20)]
     async with GitHubCluster() as world:
         world.refused = dict.fromkeys(tags, 400)
         await world.put(1, *tags, "refs/tags/v1")
@@ -162,8 +162,8 @@ async def test_a_ref_passes_more_refused_refs_than_one_turn_sends():
 
 @simulated
 async def test_pushes_for_which_the_outboxes_have_no_room_are_reported_later(monkeypatch):
-    monkeypatch.setattr(delivery, "TURN_EVENTS_MAX", 2)
-    monkeypatch.setattr(delivery, "WAITING_EVENTS_MAX", len(ODD))
+    monkeypatch.setattr(outboxes, "TURN_EVENTS_MAX", 2)
+    monkeypatch.setattr(outboxes, "WAITING_EVENTS_MAX", len(ODD))
     async with GitHubCluster() as world:
         world.refused = dict.fromkeys(ODD, 400)
         await world.put(1, *ODD)
