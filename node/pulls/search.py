@@ -2,7 +2,7 @@
 
 import re
 from dataclasses import dataclass, replace
-from typing import get_args
+from typing import Any, get_args
 
 from node.access.state import AccessState
 from node.ports.errors import EditRefused
@@ -100,7 +100,8 @@ class PullSearch:
     def _once(self, field: str, value: str) -> "PullSearch | None":
         if not value or getattr(self, field) not in ("", value):
             return None
-        return replace(self, **{field: value})  # type: ignore[arg-type]
+        change: dict[str, Any] = {field: value}
+        return replace(self, **change)
 
     def matches(self, access: AccessState, pull: Pull) -> bool:
         """Judges all terms but the repository and the branches, which select the candidates."""

@@ -22,7 +22,7 @@ ADAPTERS = {
     ),
     "those of SQLite, Docker and graphql-core": (
         "node/storage/journal/errors.py node/command/local/docker.py "
-        "api/github/graphql/execution.py"
+        "api/github/graphql/documents.py"
     ),
     "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
     "sentences that releases send or store without a code": (

@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Awaitable
 from contextlib import aclosing
 from typing import Any
 
+import msgspec
 from graphql import GraphQLError, GraphQLResolveInfo, execute
 from graphql.pyutils import camel_to_snake, is_awaitable
 from msgspec import Struct
@@ -34,7 +35,10 @@ from api.server.middleware import noted
 from node.github.values import Json
 from node.protocol.model.ids import RepoId
 
-BODY_BYTES_MAX = 32 * 1024
+BODY_BYTES_MAX = 512 * 1024
+"""This has room for the longest description or comment, even if each character is escaped."""
+QUERY_BYTES_MAX = 32 * 1024
+"""The limit without the texts of a mutation's input."""
 RESOLVERS: Resolvers = {
     **owners.RESOLVERS,
     **repositories.RESOLVERS,
@@ -48,6 +52,7 @@ RESOLVERS: Resolvers = {
     **lacking.RESOLVERS,
 }
 
+_TEXTS = ("body", "commitBody")
 _TYPES = {401: "FORBIDDEN", 403: "FORBIDDEN", 404: "NOT_FOUND", 429: "RATE_LIMITED"}
 
 
@@ -58,17 +63,13 @@ class _Body(Struct, rename="camel"):
 
 
 async def run(req: ApiRequest) -> Json:
-    if len(req.body) > BODY_BYTES_MAX:
-        raise problem(
-            "body-too-large", f"A GraphQL request may have at most {BODY_BYTES_MAX} bytes."
-        )
-    asked = req.decode_body(_Body)
+    asked = _decoded(req)
     async with req.backend.queries.turn(RepoId(req.client), req.client):
         try:
             document = await asyncio.to_thread(checked, asked.query, asked.variables or {})
         except GraphQLError as error:
             return {"errors": [_shown(req, error)]}
-        async with aclosing(Work(req)) as work:
+        async with aclosing(Work(req, asked.query)) as work:
             result: Any = execute(
                 SCHEMA,
                 document,
@@ -83,14 +84,30 @@ async def run(req: ApiRequest) -> Json:
     return {"data": result.data} | ({"errors": errors} if errors else {})
 
 
+def _decoded(req: ApiRequest) -> _Body:
+    if len(req.body) <= BODY_BYTES_MAX:
+        asked = req.decode_body(_Body)
+        if len(req.body) <= QUERY_BYTES_MAX or _size_without_texts(asked) <= QUERY_BYTES_MAX:
+            return asked
+    raise problem(
+        "body-too-large",
+        f"A GraphQL request may have at most {QUERY_BYTES_MAX} bytes, "
+        f"or {BODY_BYTES_MAX} with the body of an input variable.",
+    )
+
+
+def _size_without_texts(asked: _Body) -> int:
+    inputs = (each for each in (asked.variables or {}).values() if isinstance(each, dict))
+    texts = [each[name] for each in inputs for name in _TEXTS if isinstance(each.get(name), str)]
+    return len(msgspec.json.encode(asked)) - len(msgspec.json.encode(texts))
+
+
 def _resolve(source: Json, info: "GraphQLResolveInfo[Work]", **arguments: Any) -> Any:
     work = info.context
     work.spend(fields=1)
     resolver = RESOLVERS.get(f"{info.parent_type.name}.{info.field_name}")
     if resolver is None:
         return _counted(work, source[info.field_name])
-    if resolver is pulls.merge_state:
-        source = source | {"isBeforeMerge": pulls.is_before_merge(work, info)}
     given = {camel_to_snake(name): value for name, value in arguments.items()}
     value = resolver(work, source, **given)
     return _awaited(work, value) if is_awaitable(value) else _counted(work, value)

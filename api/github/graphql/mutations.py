@@ -32,7 +32,8 @@ async def _create_repository(work: Work, given: Json) -> Json:
 
 
 async def _archive_repository(work: Work, given: Json) -> Json:
-    found = await ids.locate(work, "Repository", given["repositoryId"])
+    # The numeric ID is accepted too.
+    found = await ids.locate(work, "Repository", f"R_{given['repositoryId'].removeprefix('R_')}")
     return {"repository": repository(await work.write("PATCH", found.path, {"archived": True}))}
 
 

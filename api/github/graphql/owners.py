@@ -23,12 +23,13 @@ _OWNER = "__typename:type id:node_id databaseId:id login name url:html_url"
 
 
 def actor(shown: Json) -> Json:
-    """Converts REST's description of a user or an organization."""
-    return renamed(shown, _OWNER)
+    """Converts the user of a request or a text. Its name would only repeat its login, and gh would
+    print both."""
+    return renamed(shown, _OWNER) | {"name": None}
 
 
 def owner(work: Work, login: str) -> Json:
-    return actor(owner_of(work.req, login))
+    return renamed(owner_of(work.req, login), _OWNER)
 
 
 def _viewer(work: Work, _: Json) -> Json:

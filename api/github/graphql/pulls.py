@@ -3,8 +3,6 @@
 from functools import partial
 from typing import Any
 
-from graphql import FieldNode, GraphQLResolveInfo, OperationDefinitionNode, print_ast
-
 from api.github.graphql import commits, ids, owners, repositories
 from api.github.graphql.objects import (
     Resolvers,
@@ -26,7 +24,7 @@ _PULL = (
 _SIZE = "additions deletions changedFiles:changed_files"
 _MERGEABLE = {True: "MERGEABLE", False: "CONFLICTING", None: "UNKNOWN"}
 _ORDERS = {"CREATED_AT": "created", "UPDATED_AT": "updated"}
-_LAST_COMMIT = "commits(last:1){nodes{commit{oid}}}"
+_GH_LOOKUPS = ("query PullRequestByNumber(", "query PullRequestForBranch(")
 
 
 def pull(shown: Json) -> Json:
@@ -114,32 +112,21 @@ async def _mergeable(work: Work, source: Json) -> str:
     return _MERGEABLE[(await _judged(work, source))["mergeable"]]
 
 
-async def merge_state(work: Work, source: Json) -> str:
+async def _merge_state(work: Work, source: Json) -> str:
+    """If ``gh pr merge`` learned that the request is blocked, it would stop without the reason, and
+    advise ``--auto`` and ``--admin``, which do not help here. With an unknown state, it tries the
+    merge and prints the refusal."""
     state: str = (await _judged(work, source))["mergeable_state"].upper()
-    return "UNKNOWN" if source["isBeforeMerge"] and state != "CLEAN" else state
+    is_gh = work.req.request.headers.get("user-agent", "").startswith("GitHub CLI")
+    if state != "CLEAN" and is_gh and _is_of_gh_merge(work.query):
+        return "UNKNOWN"
+    return state
 
 
-def is_before_merge(work: Work, info: "GraphQLResolveInfo[Work]") -> bool:
-    """Whether ``gh pr merge`` is asking. No other command selects the last commit in this way.
-
-    If it learned that the request is blocked, it would stop without the reason, and advise
-    ``--auto`` and ``--admin``, which do not help here. With an unknown state, it tries the merge
-    and prints the refusal.
-    """
-    if not work.req.request.headers.get("user-agent", "").startswith("GitHub CLI"):
-        return False
-    return _selects_last_commit(info.operation)
-
-
-def _selects_last_commit(node: OperationDefinitionNode | FieldNode) -> bool:
-    selections = node.selection_set.selections if node.selection_set else ()
-    fields = (each for each in selections if isinstance(each, FieldNode))
-    return any(
-        "".join(print_ast(each).split()) == _LAST_COMMIT
-        if each.name.value == "commits" and not each.alias
-        else _selects_last_commit(each)
-        for each in fields
-    )
+def _is_of_gh_merge(query: str) -> bool:
+    """No other command of gh selects the last commit in this way."""
+    is_lookup = query.lstrip().startswith(_GH_LOOKUPS)
+    return is_lookup and "commits(last:1){nodes{commit{oid}}}" in query
 
 
 async def _review_decision(work: Work, source: Json) -> str | None:
@@ -181,7 +168,7 @@ RESOLVERS: Resolvers = {
     "Repository.pullRequests": _listed,
     **{f"PullRequest.{field}": partial(judged_field, name) for field, name in pairs(_SIZE)},
     "PullRequest.mergeable": _mergeable,
-    "PullRequest.mergeStateStatus": merge_state,
+    "PullRequest.mergeStateStatus": _merge_state,
     "PullRequest.reviewDecision": _review_decision,
     "PullRequest.mergedBy": _merged_by,
     "PullRequest.headRepositoryOwner": _head_owner,

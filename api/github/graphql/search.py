@@ -1,13 +1,18 @@
 """Searches for repositories and for pull requests."""
 
+from dataclasses import replace
+from functools import partial
+
 from api.github.graphql import pulls, repositories
-from api.github.graphql.objects import Resolvers
-from api.github.graphql.work import Work
+from api.github.graphql.objects import Resolvers, connection, page_of, window
+from api.github.graphql.work import SCAN_CALLS, RestFailed, Work
 from api.problems import problem
 from node.access.search import FIELDS, LENGTH_MAX, Search
 from node.github.values import Json
 from node.protocol.model.names import RepositoryName, check_owner
+from node.pulls import people
 from node.pulls.search import PullSearch
+from node.pulls.waiting import Reason
 
 _QUALIFIERS = (
     "is:public",
@@ -17,6 +22,10 @@ _QUALIFIERS = (
     "archived:false",
     "fork:true",
     "sort:updated-desc",
+)
+_ONLY_PEOPLE = (
+    "A search in all repositories needs is:open with author: or review-requested:, and takes "
+    "nothing else. Add repo:OWNER/NAME for other terms."
 )
 
 
@@ -71,7 +80,35 @@ async def _for_pulls(
 async def _in_all_repositories(
     work: Work, search: PullSearch, first: int, after: str | None
 ) -> Json:
-    raise problem("invalid-request", "Name one repository with repo:OWNER/NAME.")
+    """Finds what the page of a person's requests shows, and reads only the requested part."""
+    supported = PullSearch(
+        states=frozenset({"open"}), author=search.author, reviewer=search.reviewer
+    )
+    if not search.states:
+        return page_of([]) | {"issueCount": 0}
+    names_somebody = search.author or search.reviewer
+    if not names_somebody or replace(search, by_update=False) != supported:
+        raise problem("invalid-request", _ONLY_PEOPLE)
+    req = work.req
+    work.spend(calls=SCAN_CALLS)
+    found = await req.service.pulls.inbox.search(
+        req.who, author=search.author, reviewer=search.reviewer, client=req.client
+    )
+    if not found.is_complete:
+        raise RestFailed(503, "A part of the cluster has not answered. Try again, or add repo:.")
+
+    items = found.authored
+    if search.reviewer:
+        items = [each for each in found.to_review if each.reason is Reason.REQUESTED]
+    if search.reviewer and search.author:
+        by_author = partial(people.is_among, req.access_state, search.author)
+        items = [each for each in items if by_author([each.pull.author])]
+    part = window(first, after)
+    nodes = []
+    for each in items[part]:
+        name = req.access_state.lists.name_of(each.repository)
+        nodes.append(await pulls.numbered(work, {"path": f"/repos/{name}"}, each.pull.number))
+    return connection(nodes, part.start, part.stop < len(items)) | {"issueCount": len(items)}
 
 
 RESOLVERS: Resolvers = {"Query.search": _for_repositories, "Query.searchIssues": _for_pulls}

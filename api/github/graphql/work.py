@@ -46,8 +46,9 @@ def unresolved(kind: str, key: str) -> RestFailed:
 
 
 class Work:
-    def __init__(self, req: ApiRequest) -> None:
+    def __init__(self, req: ApiRequest, query: str) -> None:
         self.req = req
+        self.query = query
         self._calls = 0
         self._costly_calls = 0
         self._fields = 0

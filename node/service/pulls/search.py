@@ -39,9 +39,15 @@ async def search(
     if not wanted.states:
         return Found([], 0, 0, False)
     states = next(each for each in _INDEXED if wanted.states <= each)
-    order = {"by_update": wanted.by_update, "ascending": wanted.ascending}
-    candidates = Selection(_INDEXED[states], wanted.head, wanted.base, "", **order)
-    if replace(wanted, repository="", head="", base="") == PullSearch(states=states, **order):
+    candidates = Selection(
+        _INDEXED[states],
+        head=wanted.head,
+        base=wanted.base,
+        by_update=wanted.by_update,
+        ascending=wanted.ascending,
+    )
+    filters = replace(wanted, repository="", head="", base="", by_update=False, ascending=False)
+    if filters == PullSearch(states=states):
         page = await reader.select(register, candidates, window)
         end = window.start + len(page.pulls)
         return Found(page.pulls, page.total, end, end < page.total)

@@ -123,9 +123,10 @@ async def find(bob, carol, eve):
 
     # gh names the fields that it knows if it is given none.
     names = re.findall(r"^  (\w+)$", await carol("pr view 1 --json", fails=True), re.MULTILINE)
-    everything = ",".join(names)
+    # gh itself does not ask for classic projects when it views a request.
+    everything = ",".join(name for name in names if name != "projectCards")
     shown = json.loads(await carol(f"pr view 1 --json {everything}"))
-    assert shown.keys() == set(names)
+    assert await carol("pr list -L 1 --json projectCards") == '[{"projectCards":[]}]\n'
     assert [each["path"] for each in shown["files"]] == ["feature-search"]
     assert [each["messageBody"] for each in shown["commits"]] == ["It was missing."]
     assert shown["mergeStateStatus"] == "DRAFT"

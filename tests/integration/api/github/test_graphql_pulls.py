@@ -139,6 +139,7 @@ async def check_rights(t, replay):
         is_write = each["query"].startswith("mutation") and "addComment" not in each["query"]
         if is_write or "assignableUsers" in each["query"]:
             assert (await replay.send(t.rita, each))["errors"][0]["type"] == "FORBIDDEN"
+    assert await numbers(stranger, "is:open author:bob") == []
     assert await t.bob.get("pulls/1") == before
 
 
@@ -231,6 +232,12 @@ async def check_searches(t, monkeypatch):
         assert "cannot search for" in await error(t.bob, SEARCH, q=f"repo:{WEB} {query}")
     assert "NOT_FOUND" in await error(t.bob, SEARCH, q="repo:acme/absent")
 
+    assert await numbers(t.bob, "is:pr is:open author:@me") == [4, 3]
+    assert await numbers(t.carol, "is:open review-requested:@me author:bob") == [4]
+    assert await numbers(t.carol, "is:open review-requested:@me author:ada") == []
+    for query in ("author:bob", "is:open", "is:open author:bob draft:true"):
+        assert "Add repo:" in await error(t.bob, SEARCH, q=query)
+
     listed = await data(t.bob, ON_WEB % "pullRequests(states:[OPEN,MERGED],first:1){nodes{number}}")
     assert listed["pullRequests"]["nodes"] == [{"number": 1}]
     assert "NOT_FOUND" in await error(t.bob, ON_WEB % "pullRequest(number:-1){id}")
@@ -276,6 +283,11 @@ async def check_refused_writes(t):
 
 
 async def check_limits(t, monkeypatch):
+    comment = "mutation($a:AddCommentInput!){addComment(input:$a){commentEdge{node{body}}}}"
+    given = {"subjectId": (await pull(t.bob, "id"))["id"], "body": "é" * 65_536}
+    assert (await data(t.bob, comment, a=given))["commentEdge"]["node"]["body"] == given["body"]
+    await t.bob("POST", "/api/graphql", {"query": SEARCH, "variables": {"q": "x" * 40_000}}, 413)
+
     monkeypatch.setattr(work, "COSTLY_CALLS_MAX", 1)
     cheap = "number reviews{totalCount} commits(last:1){nodes{commit{statusCheckRollup{state}}}}"
     await data(t.bob, ON_WEB % f"pullRequests{{nodes{{{cheap}}}}}")
