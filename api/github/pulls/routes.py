@@ -1,9 +1,13 @@
 """The routes of pull requests, below a repository's path. The service checks further rights."""
 
+from collections.abc import Awaitable, Callable
 from functools import partial
+
+from starlette.responses import Response
 
 from api.authorization import Needs, On
 from api.github.pulls import checks, comments, numbers, requests, reviews, search
+from api.github.request import ApiRequest
 from api.web.addresses import ADMIN, FETCH, WRITE
 from node.access.rules import Right
 
@@ -14,7 +18,7 @@ _REVIEW = _PULL + "/reviews/{review:int}"
 _ON_LINE = "/pulls/comments/{comment:int}"
 _IN_CONVERSATION = "/issues/comments/{comment:int}"
 
-ROUTES = (
+ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]], ...] = (
     ("GET", "/pulls", FETCH, requests.index),
     ("POST", "/pulls", WRITE, requests.create),
     ("GET", "/pulls/search", FETCH, search.index),
