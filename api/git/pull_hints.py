@@ -20,7 +20,7 @@ from node.workers.links import Links
 REFS_MAX = 3
 """A push of more refs is a copy or a script's, and gets no hints."""
 WAIT_S = 0.1
-"""How long the answer to a push waits for its hints."""
+"""How long the answer to a push waits for the refs, and then for the open requests."""
 REQUESTS_MAX = 3
 """How many of a branch's open requests are named."""
 
@@ -52,7 +52,7 @@ async def hints(
             for each in branches:
                 if each.ref in refused and each.old != ZERO_OID:
                     lines += await _instead(service, register, by, each)
-            lines += await _links(service, register, written, site_url)
+        lines += await _links(service, register, written, site_url)
     return "\n".join(lines)
 
 
@@ -64,7 +64,11 @@ async def _links(
     if not (default and topics):
         return []
     links = Links(str(service.access.state.lists.named(register)), root=site_url)
-    opened = await service.pulls.advice.open_by_head(register)
+    opened = {}
+    # The page for a new request leads to an open one, so its link is right in any case.
+    with suppress(NodeError, TimeoutError):
+        async with asyncio.timeout(WAIT_S):
+            opened = await service.pulls.advice.open_by_head(register)
     lines = []
     for each in topics:
         branch = each.ref.removeprefix(_HEADS)

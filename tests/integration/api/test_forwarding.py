@@ -700,8 +700,9 @@ async def test_pre_receive_gets_the_options_of_a_forwarded_push_exactly_as_the_h
 
 
 @pytest.mark.slow
-async def test_git_requests_over_http_and_ssh_are_forwarded(site):
+async def test_git_requests_over_http_and_ssh_are_forwarded(site, monkeypatch):
     need("ssh")
+    monkeypatch.setattr("api.git.pull_hints.WAIT_S", 60.0)
     work = site.folder / "work"
     first = site.voters[0]
 
@@ -718,6 +719,8 @@ async def test_git_requests_over_http_and_ssh_are_forwarded(site):
             content = os.urandom(1_500_000)
             (work / "README.md").write_bytes(content)
             await run("commit", "-am", "More than git buffers")
+            pushed = await run("push", url, f"main:topic-{number}")
+            assert f"/{WEB}/pull/new/topic-{number}" in pushed.err
             await run("push", url, "main")
             for version in (0, 2):
                 clone = site.folder / f"clone-{number}-{version}"
