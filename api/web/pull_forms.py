@@ -151,6 +151,7 @@ async def not_sent(req: PageRequest, error: Exception) -> Page | None:
         texts=texts,
         shown=set(filter(_is_text, fields)),
         back=_page_of(req),
+        query=req.request.scope["query_string"].decode("latin-1"),
     )
     page = await asyncio.to_thread(render)
     if why.status == 401:
