@@ -52,7 +52,7 @@ def test_drafts_outlast_a_reload_and_a_push_and_go_with_one_verdict(browser, tmp
             page.goto(FILES)
             _write_drafts(page)
             page.reload()
-            expect(page.locator(".change .draft textarea").first).to_have_value(SCRIPT)
+            expect(page.locator(".change .draft textarea").first).to_have_value(f"`{SCRIPT}`")
             expect(page.get_by_role("link", name="Finish your review (2)")).to_be_visible()
             examine(page)
 
@@ -73,10 +73,16 @@ def test_drafts_outlast_a_reload_and_a_push_and_go_with_one_verdict(browser, tmp
             expect(page.locator(".draft")).to_have_count(0)
             examine(page)
 
+            bob.push(source, "bob/shop", "+topic:topic")
+            page.goto(FILES)
+            page.get_by_role("link", name="Show the changes since your review").click()
+            expect(page.locator("#omitted")).to_contain_text("earlier review")
+            examine(page)
+
 
 def _write_drafts(page):
     page.get_by_role("button", name="Comment on line 1", exact=True).click()
-    page.keyboard.type(SCRIPT)
+    page.keyboard.type(f"`{SCRIPT}`")
 
     page.get_by_role("button", name="Comment on line 15").click()
     page.get_by_role("button", name="Discard").last.click()

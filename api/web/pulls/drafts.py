@@ -45,8 +45,9 @@ def drafts_in(fields: Fields) -> dict[str, Draft]:
     drafts = {}
     for name, body in fields.items():
         found = _NAME.fullmatch(name)
-        diff = found and diff_in(found[1], found[2])
-        if found and diff and body.strip():
+        if found is None or not body.strip():
+            continue
+        if diff := diff_in(found[1], found[2]):
             side: Side = "LEFT" if found[3] == "LEFT" else "RIGHT"
             drafts[name] = Draft(name, diff, unquote(found[5]), side, int(found[4]), body)
     return drafts
@@ -55,8 +56,10 @@ def drafts_in(fields: Fields) -> dict[str, Draft]:
 def begun_at(button: str, diff: Diff, changes: Changes) -> Draft | None:
     """Returns an empty draft for a line's button, whose value is like ``3R12``."""
     found = _BUTTON.fullmatch(button)
-    file = found and next((each for each in changes.shown if each.number == int(found[1])), None)
-    if not found or not file:
+    if found is None:
+        return None
+    file = next((each for each in changes.shown if each.number == int(found[1])), None)
+    if file is None:
         return None
     side: Side = "LEFT" if found[2] == "L" else "RIGHT"
     name = f"body:{diff.fork}:{diff.head}:{side}:{found[3]}:{quote(file.path)}"

@@ -4,7 +4,6 @@ import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
-from functools import partial
 
 from markupsafe import Markup
 
@@ -14,7 +13,7 @@ from api.web.page_request import Page, PageRequest
 from api.web.pulls import diff_view
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
-from api.web.pulls.threads import REPLY_FIELD, Thread, threads_of
+from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
 from node.pulls.commits import Diff
 from node.pulls.records import Review, Side
@@ -42,11 +41,12 @@ class Layout:
         self._shown = shown
         self._files = {file.path: file for file in changes.shown} if changes else {}
         self._parts = defaultdict[str, dict[int, Part]](dict)
-        self.other_threads = []
-        self.other_drafts = []
+        self.other_threads: list[Thread] = []
+        self.other_drafts: list[Draft] = []
         for thread in threads:
             anchor = thread.anchor
-            part = thread.moved and self._part(anchor.path, anchor.side, thread.moved.line)
+            moved = thread.moved
+            part = self._part(anchor.path, anchor.side, moved.line) if moved else None
             if part:
                 part.threads.append(thread)
             else:
@@ -101,35 +101,39 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if begun:
         drafts.setdefault(begun.name, begun)
 
-    answerable = {thread.field for thread in threads}
-    # A refusal has named the present base.
-    base = pull.base if typed.why else fields.get("base", pull.base)
-    layout = Layout(shown, changes, threads, list(drafts.values()))
-    render = partial(
-        pull_page,
-        req,
-        view,
-        "pull_files.html",
-        "files",
-        status=typed.status,
-        typed=typed,
-        shown=shown,
-        present=present,
-        changes=changes,
-        refusal=result.refusal,
-        layout=layout,
-        drafts=drafts,
-        begun=begun.name if begun else "",
-        orphans={
-            name: text
-            for name, text in fields.items()
-            if text and name.startswith(REPLY_FIELD) and name not in answerable
-        },
-        base=base,
-        unreviewed=_earlier_review(view, shown.diff),
-        script=req.root + static.address("review.js"),
-        omissions=_omissions(shown, changes, layout),
-    )
+    printed = {"body", *drafts}
+    if view.viewer.may_comment:
+        printed |= {thread.field for thread in threads}
+    orphans = {
+        name: text
+        for name, text in fields.items()
+        if name.startswith("body") and text.strip() and name not in printed
+    }
+
+    def render() -> Page:
+        layout = Layout(shown, changes, threads, list(drafts.values()))
+        return pull_page(
+            req,
+            view,
+            "pull_files.html",
+            "files",
+            status=typed.status,
+            typed=typed,
+            shown=shown,
+            present=present,
+            # A refusal has named the present base.
+            base=pull.base if typed.why else fields.get("base", pull.base),
+            changes=changes,
+            refusal=result.refusal,
+            layout=layout,
+            drafts=drafts,
+            begun=begun.name if begun else "",
+            orphans=orphans,
+            unreviewed=_earlier_review(view, shown.diff),
+            omissions=_omissions(shown, changes, layout),
+            script=req.root + static.address("review.js"),
+        )
+
     return await asyncio.to_thread(render)
 
 

@@ -129,6 +129,12 @@ async def test_threads_are_answered_and_resolved_and_stay_readable(t):
     page = await files_of(t)
     assert "text, line 5 · Outdated line 3 line 4 line 5 five rita" in page.words
 
+    page.type("body-reply-", "Too late.")
+    await t.site.edit({WEB: {"archived": True}})
+    page = await page.press("Reply", -1)
+    assert page.status == 403
+    assert "Too late." in page.fields.values()
+
 
 async def test_after_a_rebase_only_the_changes_since_the_review_are_shown(t):
     await propose(t, {"text": text(l5="five"), "dropped": "x\n", "same": "kept\n"})
@@ -181,7 +187,7 @@ async def test_what_a_page_leaves_out_is_named_before_the_verdict(t):
     assert page.fields["head"] == head
 
 
-async def test_a_guest_reads_the_diff_without_any_control(t):
+async def test_a_guest_reads_the_diff_without_any_control_and_also_after_the_merge(t):
     await t.site.edit({WEB: {"public": True}})
     await propose(t, {"text": text(l5="five")})
     await t.carol("POST", "pulls/1/comments", {"path": "text", "line": 5, "body": "*Why?*"})
@@ -191,7 +197,12 @@ async def test_a_guest_reads_the_diff_without_any_control(t):
     assert b"<textarea" not in answer.body
     assert b'name="at"' not in answer.body
 
+    await t.merge(1, "squash")
+    await t.bob("DELETE", "git/refs/heads/topic")
+    assert "five Line 5 carol" in await t.site.stranger().reads(FILES)
 
+
+@pytest.mark.long
 async def test_the_page_says_that_a_reviewed_commit_is_gone(tmp_path):
     async with team(tmp_path, **SOON) as t:
         t.main = await t.tip()
