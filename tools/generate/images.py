@@ -5,6 +5,8 @@ The times of pushes are real, so run it on a quiet machine.
 
 sudo apt-get install chromium-headless-shell fonts-inter fonts-dejavu-core pngquant
 make generate-images
+
+With "python -m tools.generate.images review", it makes only the picture of a review.
 """
 
 import os
@@ -55,6 +57,14 @@ TEST = """from wire import pkt
 
 def test_the_length_counts_itself():
     assert pkt(b"hello") == b"0009hello"
+"""
+PRICES = """def total(items):
+    return sum(item.price * item.count for item in items)
+"""
+DISCOUNT = """
+
+def discounted(price, percent):
+    return price - price * percent // 100
 """
 
 # Linux's own choice for system-ui is often DejaVu Sans, which is wider than what most readers will
@@ -110,15 +120,18 @@ def fill(cluster: Lab, work: Path) -> tuple[Person, Person, str]:
     return alice, bob, alice.push(work, WIRE).transaction
 
 
-def take(page: Page, name: str, path: str) -> None:
-    """Saves a screenshot of the page, up to ``HEIGHT``, with as many colors as fit in
-    ``BYTES_MAX``."""
+def take(page: Page, name: str, path: str, until: str = "") -> None:
+    """Saves a screenshot of the page, with as many colors as fit in ``BYTES_MAX``.
+    It ends below the element ``until``, or else at ``HEIGHT``."""
     page.emulate_media(color_scheme="light")
     assert page.goto(path).ok, path
     height = min(
         HEIGHT, page.evaluate("document.querySelector('main').getBoundingClientRect().bottom")
     )
-    whole = page.screenshot(clip={"x": 0, "y": 0, "width": WIDTH, "height": height})
+    if until:
+        height = page.locator(until).evaluate("(it) => it.getBoundingClientRect().bottom") + 16
+    clip = {"x": 0, "y": 0, "width": WIDTH, "height": height}
+    whole = page.screenshot(clip=clip, full_page=True)
     for colours in ("256", "128", "64", "32"):
         small = subprocess.run(
             ["pngquant", "--nofs", "--strip", colours, "-"],
@@ -147,6 +160,28 @@ def take_all(page: Page, cluster: Lab, work: Path, bob: Person, push: str) -> No
     take(page, "cluster", "/-/cluster")
 
 
+def take_review(page: Page, cluster: Lab, folder: Path, alice: Person, bob: Person) -> None:
+    name = "acme/cart"
+    made = History()
+    made.commit("Add up a cart", {"prices.py": PRICES}, by="Alice")
+    made.commit("Add discounts", {"prices.py": PRICES + DISCOUNT}, branch="sale", onto=1, by="Bob")
+    bob.push(made.write(folder), cluster.create(name))
+    rule = {"approvals": 1, "statuses": ["ci/test"]}
+    edit(cluster, {name: {"protect": {"refs/heads/main": rule}}})
+
+    proposal = {"title": "Add discounts", "body": "The spring sale needs them."}
+    bob.call("POST", f"{name}/pulls", proposal | {"head": "sale", "base": "main"})
+    status = {"context": "ci/test", "state": "success", "description": "412 tests passed"}
+    bob.call("POST", f"{name}/statuses/sale", status)
+    remark = {"path": "prices.py", "line": 6, "body": "Is a fraction of a cent rounded down?"}
+    alice.call("POST", f"{name}/pulls/1/reviews", {"event": "COMMENT", "comments": [remark]})
+    (thread,) = bob.call("GET", f"{name}/pulls/1/comments")
+    reply = {"body": "Yes, `//` rounds the discount down."}
+    bob.call("POST", f"{name}/pulls/1/comments/{thread['id']}/replies", reply)
+    alice.call("POST", f"{name}/pulls/1/reviews", {"event": "APPROVE"})
+    take(page, "review", f"/{name}/pull/1", until="#merge")
+
+
 def main() -> None:
     if not (
         CHROMIUM and shutil.which("pngquant") and subprocess.check_output(["fc-list", "Inter"])
@@ -167,7 +202,9 @@ def main() -> None:
             chromium({**os.environ, "FONTCONFIG_FILE": str(fonts)}) as browser,
             tab(browser, cluster.node(1).url, alice.cookie(), **view) as page,
         ):
-            take_all(page, cluster, work, bob, push)
+            if sys.argv[1:] != ["review"]:
+                take_all(page, cluster, work, bob, push)
+            take_review(page, cluster, Path(folder) / "cart", alice, bob)
 
 
 if __name__ == "__main__":

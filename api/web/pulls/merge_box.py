@@ -59,6 +59,11 @@ class Box:
     def is_ready(self) -> bool:
         return self.is_judged and not self.unmet
 
+    @property
+    def ignored(self) -> set[int]:
+        """The IDs of the approvals that do not count."""
+        return {each.review.id for each in self.reviewers if each.review and each.why_not}
+
 
 async def box_of(req: PageRequest, view: Viewed) -> Box:
     pull = view.pull

@@ -38,6 +38,7 @@ async def test_the_box_leads_from_a_draft_to_a_deleted_branch(t):
     await t.write("topic", "more", "1\n")
     page = await visit(t, "ada", PULL)
     assert page.words.count("the result has changed since carol approved") == 1
+    assert "carol approved (does not count)" in page.words
     assert "Changes are requested by dave" in page.words
     assert (await page.press("Changes since this review")).status == 200
     page.type("body", "Dave is away.")
