@@ -7,11 +7,17 @@ import pytest
 from api.web.pulls import choices, listing, texts
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
+from node.protocol.model.names import RepositoryName
 from node.service.pulls import search
 from node.workers.html import proposals
 from tests.support.github import WEB
-from tests.support.page_forms import visit
+from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
+from tests.support.page_forms import FormPage, visit
 from tests.support.pulls import team, text
+from tests.support.waiting import until
 
 PULL = f"/{WEB}/pull/1"
 SCRIPT = '</textarea>"><script>alert(1)</script>'
@@ -230,3 +236,43 @@ async def test_below_their_level_the_pages_say_what_to_do(t, monkeypatch):
         page = await visit(t, "bob", f"/{WEB}/{path}")
         assert page.status == 409
         assert "gitquorum upgrade finalize" in page.words
+
+
+async def test_a_cluster_without_accounts_has_requests_too(tmp_path):
+    async with site(tmp_path, access="open") as here:
+        first = await here.create(WEB, {"a": "1\n"})
+        await here.commit(WEB, {"b": "1\n"}, branch="topic", onto=first)
+        page = await FormPage.open(here.stranger(), f"/{WEB}/pull/new/topic")
+        page = await page.press("Create pull request")
+        page.type("body", "Fine")
+        page = await (await page.press("Comment")).press("Edit", 1)
+        for label in ("Delete comment", "Merge pull request", "Delete branch"):
+            page = await page.press(label)
+        assert "The branch topic was deleted" in page.words
+        assert "Closed 1" in await here.stranger().reads(f"/{WEB}/pulls")
+
+
+async def test_a_request_outlasts_its_commits(tmp_path):
+    async with team(tmp_path, **SOON) as t:
+        heads = []
+        for name in ("landed", "dropped"):
+            await t.propose(name, body="*Still* here")
+            heads.append((await t.tip(name)).encode())
+        await t.land(1, "squash")
+        await t.bob("PATCH", "pulls/2", {"state": "closed"})
+        for name in ("landed", "dropped"):
+            await t.bob("DELETE", f"git/refs/heads/{name}")
+        replica = await t.site.cluster[A].replica(RepositoryName.parse(WEB))
+        await replica.write_out()
+        await t.ada("POST", f"/repos/{WEB}/sweep", {"now": True})
+
+        def is_swept():
+            folder = t.site.cluster[A].store.path(WEB)
+            left = git("cat-file", "--batch-all-objects", "--batch-check", cwd=folder)
+            return not replica.register.marked_packs and not any(each in left for each in heads)
+
+        await until(is_swept, 60, every_s=0.1)
+        assert "have landed. " in (await visit(t, "bob", f"{PULL}/commits")).words
+        page = await visit(t, "bob", f"/{WEB}/pull/2")
+        assert "<em>Still</em> here" in page.html
+        assert (await page.press("Commits1")).words.endswith("has removed the request's commits.")
