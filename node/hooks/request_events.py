@@ -12,9 +12,8 @@ from node.access.hooks import Hook
 from node.access.ref_patterns import lookup
 from node.access.rules import client_of
 from node.hooks.events import EventHistory
-from node.protocol.model.change import Change, RefUpdate, Request
+from node.protocol.model.change import Change, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
 from node.pulls import notes
 from node.pulls.notes import Act, Note
@@ -51,8 +50,6 @@ class RequestHistory:
         self._matches = lookup(dict.fromkeys(hook.refs or ("refs/*",), "reported"))
         self._bases: dict[RefName, dict[int, str]] = {}
         """For each branch, the numbers and the bases of its requests that are open at ``end``."""
-        self._restored_at = 0
-        """The last version that has put back requests. Earlier pushes have not changed them."""
 
     async def rewind(self, past: EventHistory, version: int, opened: Sequence[Summary]) -> None:
         """Works out which requests were open at ``end``, from those that are ``opened`` at a later
@@ -64,8 +61,6 @@ class RequestHistory:
                     note = notes.decode(request.note)
                     base = note.former_base[0] if note.former_base else note.base
                     first.setdefault(note.number, (note.head, base, note.was_open))
-                elif any(map(_restores, request.updates)):
-                    self._restored_at = change.position.version
         present = {each.number: (each.head, each.base, True) for each in opened}
         for number, (head, base, is_open) in (present | first).items():
             self._set(number, head, base, is_open=is_open)
@@ -96,8 +91,7 @@ class RequestHistory:
             for index, act in enumerate(note.acts, start=1):
                 yield note.number, index, act, note
 
-        is_restored = (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
-        if is_restored or self.end <= self._restored_at or not self._bases:
+        if _is_copy(request) or not self._bases:
             return
         for update in request.updates:
             if update.ref in self._bases and update.new not in (update.old, ZERO_OID):
@@ -113,6 +107,6 @@ class RequestHistory:
             del self._bases[branch_ref(head)]
 
 
-def _restores(update: RefUpdate) -> bool:
-    """Without a note, only a restore or a recovery creates an index of open requests."""
-    return update.old == ZERO_OID and update.ref.startswith(f"{PULLS_PREFIX}open/")
+def _is_copy(request: Request) -> bool:
+    """Whether a recovery or a restore only puts back what was pushed before."""
+    return bool(request.parent) or (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)

@@ -6,19 +6,23 @@ from contextlib import asynccontextmanager
 
 import pytest
 from githubkit.webhooks import parse
+from structlog.testing import capture_logs
 
 from node.access.hook_events import EVENTS, REQUEST_EVENTS
 from node.hooks import outboxes
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
-from tests.support.github import WEB, files
+from tests.support.github import WEB, Api, files
+from tests.support.in_process.forwarding import forwarding_site, switch_off
 from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
 from tests.support.in_process.git_node import git
+from tests.support.in_process.moves import node_ids
+from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
-from tests.support.pulls import team
+from tests.support.pulls import propose, team
 from tests.support.waiting import until
 from tests.unit.hooks.hook_cluster import TARGET
 
@@ -311,6 +315,29 @@ async def test_a_restore_and_a_fork_announce_no_request(tmp_path, capsys):
             assert (await shell.rest("POST", f"/repos/{WEB}/commits", change)).ok
         await hooks.settle()
         assert hooks.actions("ci") == [("synchronize", 1)]
+
+
+@pytest.mark.long
+async def test_a_recovery_announces_no_request(tmp_path, capsys):
+    with capture_logs():
+        async with forwarding_site(tmp_path, node_ids(5), hook_targets=(TARGET,)) as here:
+            token = (await here.account("root", admin=True)).token
+            await OperatorTerminal(here, A, token, capsys).run(f"repo create {WEB}")
+            outsider, (*dead, survivor) = await here.places(WEB)
+            api = Api(here, survivor, token)
+            await api("POST", f"/repos/{WEB}/commits", files({"text": "1\n"}, branch="main"))
+            await propose(here, token, survivor)
+            hooks = Hooks(here)
+            await hooks.add("ci", events=["pull_request"])
+            await switch_off(here, dead)
+            shell = OperatorTerminal(here, outsider, token, capsys)
+            for node in dead:
+                await shell.run(f"node drain {node}")
+            await shell.run(f"repo recover {WEB} --accept-loss")
+
+            await api("PATCH", "pulls/1", {"state": "closed"})
+            await until(lambda: ("closed", 1) in hooks.actions("ci"), 60, every_s=0.05)
+            assert set(hooks.actions("ci")) == {("closed", 1)}
 
 
 async def test_the_command_and_the_form_choose_events(tmp_path, capsys, monkeypatch):

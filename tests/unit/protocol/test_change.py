@@ -30,6 +30,7 @@ def test_the_same_change_has_the_same_digest() -> None:
         replace(change("t1"), base=Position(1, Digest("1" * 64))),
         replace(change("t1"), requests=(replace(change("t1").requests[0], actor="bob"),)),
         replace(change("t1"), requests=(replace(change("t1").requests[0], key="k"),)),
+        replace(change("t1"), requests=(replace(change("t1").requests[0], note="n"),)),
         replace(
             change("t1"),
             requests=(replace(change("t1").requests[0], head=RefName("refs/heads/t1")),),
