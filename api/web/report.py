@@ -109,7 +109,10 @@ async def _rows(req: PageRequest, fields: dict[str, str]) -> list[ReviewRow]:
         words = ["gitquorum", "repo", "reviews", str(req.name), branch, "--csv"]
         words += ["--since", since.date().isoformat()] if since else []
         words += ["--until", until.date().isoformat()] if until else []
-        message = "This report is too large for a page. Choose fewer days, or run:"
+        message = (
+            f"A report can have {ROWS_MAX:,} rows here, and take {WAIT_S:g} s. "
+            "Choose fewer days, or run:"
+        )
         raise _NoReport(message, 422, shlex.join(words))
     if tip_of(register, branch) is None and not review_rows.has_moved(rows):
         raise _NoReport(f"There is no branch {branch}, and none has moved in that time.", 404)
