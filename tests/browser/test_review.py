@@ -79,6 +79,16 @@ def test_drafts_outlast_a_reload_and_a_push_and_go_with_one_verdict(browser, tmp
             expect(page.locator("#omitted")).to_contain_text("earlier review")
             examine(page)
 
+        with tab(browser, url, carol.cookie(), java_script_enabled=False) as page:
+            page.goto(FILES)
+            for line in (14, 15):
+                page.get_by_role("button", name=f"Comment on line {line}").click()
+                expect(page.locator("#typing")).to_be_focused()
+                page.keyboard.type(f"Without a script, on line {line}.")
+            page.get_by_role("button", name="Approve").click()
+            expect(page.get_by_text("Without a script")).to_have_count(2)
+            expect(page.locator(".draft")).to_have_count(0)
+
 
 def _write_drafts(page):
     page.get_by_role("button", name="Comment on line 1", exact=True).click()
