@@ -12,6 +12,7 @@ _FALSE = {
     ),
     "PullRequest": "isCrossRepository maintainerCanModify isInMergeQueue isMergeQueueEnabled",
     "IssueComment": "isMinimized",
+    "PullRequestReview": "includesCreatedEdit",
 }
 _NULL = {
     "Repository": "parent mergeQueue",

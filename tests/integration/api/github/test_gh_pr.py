@@ -11,6 +11,7 @@ from api.github.root import EXCLUDED
 from node.service.admin.access_edits import TokenRequest
 from tests import ROOT
 from tests.support.gh import HOST, Gh, load_balancer
+from tests.support.github import Api
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.values.certificates import certify
@@ -61,6 +62,7 @@ async def test_a_team_reviews_and_merges_with_gh(tmp_path):
         await discuss(bob, carol, rita)
         await merge(bob, carol, rita)
         await close_and_reopen(bob, carol)
+        await read_later_pages(bob, Api(here, token=(await bob("auth token")).strip()))
         await use_other_commands(ada)
         assert here.forwarded
 
@@ -214,6 +216,27 @@ async def close_and_reopen(bob, carol):
     await bob("pr close -d fourth")
     assert await bob.git("ls-remote origin fourth") == ""
     await bob.lists("pr list --state closed", "1", "2", "3", "4")
+
+
+async def read_later_pages(bob, api):
+    """gh asks for these by the request's ID, with other queries."""
+    head = await branch(bob, "long")
+    await bob("pr create --fill --body-file -", "é" * 65_536)
+    path = "/api/v3/repos/acme/app"
+    for each in map(str, range(101)):
+        await api("POST", f"{path}/issues/5/comments", {"body": each})
+        await api("POST", f"{path}/pulls/5/reviews", {"body": each, "event": "COMMENT"})
+        await api("POST", f"{path}/statuses/{head}", {"context": each, "state": "success"})
+    await report(bob, head, "ci", "success")
+
+    shown = json.loads(await bob("pr view --json body,comments,reviews,statusCheckRollup"))
+    assert {name: len(value) for name, value in shown.items()} == {
+        "body": 65_536,
+        "comments": 101,
+        "reviews": 101,
+        "statusCheckRollup": 102,
+    }
+    assert len((await bob("pr checks")).splitlines()) == 102
 
 
 async def use_other_commands(ada):
