@@ -1,34 +1,42 @@
-"""Checks that web pages reveal nothing about private repositories, even under a load of 50 or more
-private pushes a second.
+"""Checks that web pages, and the API and events of pull requests, reveal nothing about private
+repositories, even under a load of 50 or more private pushes a second.
 
     .venv/bin/python -m tests.longruns.private_pages [PUSHES]
 
-Two visitors repeatedly request every page from three real nodes. One is anonymous, and one may read
-a single public repository. They also guess real private repository names and push IDs. No response
-may contain a private name, and a correct guess must get the same response as a wrong guess. The
-script prints the response times of correct and wrong guesses.
+Two visitors repeatedly request every page from three real nodes. One is anonymous, and one has lost
+its rights to the private repositories. They also guess real private names and IDs. No response or
+event may contain a private name, and a correct guess must get the same response as a wrong guess.
+The script prints the response times of correct and wrong guesses.
 """
 
 import argparse
+import json
+import os
 import re
 import secrets
 import statistics
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, field
+from functools import reduce
 from itertools import count
 from threading import Event
+from typing import NamedTuple
+from unittest.mock import patch
 from urllib.parse import unquote
 
 from api.web import addresses
 from node.client.rest import request
 from node.command.drill.push import ZERO, Fate, commit
+from tests.longruns import private_pulls
+from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine
 from tests.support.cluster.visitor import Browser, Got
+from tests.support.fakes.hooks import HttpReceiver
 from tests.support.waiting import wait
 
 PER_S = 55
@@ -41,6 +49,8 @@ Each waits for its response, so they sustain the rate if a push takes at most 0.
 REFUSED_EVERY = 10
 PUBLIC = "town/square"
 OWN = "viewer/own"
+GIVEN = "viewer/given"
+"""It is transferred to the private owner."""
 
 OF_THE_SITE = (
     "/",
@@ -85,6 +95,17 @@ OF_A_REPOSITORY = (
     ),
     *("/blame/main:drill.txt", "/archive/main.tar.gz", "/zipball/main", "/restore"),
     *("/releases", "/releases/latest", "/releases/download/v1/app.zip"),
+    *("/settings/reviews", "/settings/reviews.csv"),
+    *("/pulls", "/pulls?q=author:viewer", "/pull/new/waits", "/pull/1", "/pull/1/edit"),
+    *("/pull/1/commits", "/pull/1/files", f"/pull/1/comments/{ON_LINE}"),
+)
+FORMS = (
+    "/pull/new/waits",
+    "/pull/1",
+    "/pull/1/edit",
+    "/pull/1/files",
+    "/pull/1/threads",
+    f"/pull/1/comments/{ON_LINE}",
 )
 
 
@@ -97,9 +118,17 @@ def account(cluster: Lab, name: str, *, admin: bool = False) -> Browser:
     return Browser(cluster, made.body["token"])
 
 
-def _edit(cluster: Lab, patch: Mapping[str, object]) -> None:
-    answer = request(cluster.node(1).url, "PATCH", "/access", body=patch)
+def _edit(cluster: Lab, records: Mapping[str, object]) -> None:
+    answer = request(cluster.node(1).url, "PATCH", "/access", body=records)
     assert answer.ok, answer
+
+
+class Form(NamedTuple):
+    path: str
+
+
+Asked = str | Form | Call
+"""A page's path, a form, or a call of the API."""
 
 
 @dataclass
@@ -117,60 +146,84 @@ class Tally:
     answers: int = 0
     size_bytes: int = 0
     pairs: int = 0
+    events: int = 0
     leaks: list[str] = field(default_factory=list)
     asked: set[object] = field(default_factory=set)
     times_s: defaultdict[str, list[tuple[float, float]]] = field(
         default_factory=lambda: defaultdict(list)
     )
 
-    def look(self, browser: Browser, node: int, path: str) -> Got:
-        got = browser.get(node, path)
-        if asked := re.match(rf"/-/push/(.+)\?repo={OWN}&", path):
-            got = got.without(asked[1])
+    def look(self, browser: Browser, node: int, asked: Asked) -> Got:
+        if isinstance(asked, Call):
+            got = browser.call(node, *asked)
+        elif isinstance(asked, Form):
+            got = browser.get(node, asked.path, {"body": "Guess"})
+        else:
+            got = browser.get(node, asked)
+            if own := re.match(rf"/-/push/(.+)\?repo={OWN}&", asked):
+                got = got.without(own[1])
+            if found := addresses.find("GET", unquote(asked.partition("?")[0])):
+                self.asked.add(found[0])
         self.answers += 1
         self.size_bytes += len(got.body)
-        found = addresses.find("GET", unquote(path.partition("?")[0]))
-        if found:
-            self.asked.add(found[0])
-        text = f"{got.headers}{got.body.decode(errors='replace')}".lower()
-        if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(
-            re.findall(r"\d{8}-[\w.]+", text)
-        ):
-            self.leaks.append(f"{path} tells of a private repository")
         return got
 
-    def guess(self, browser: Browser, node: int, what: str, right: str, wrong: str) -> None:
+    def check(self, what: object, text: str) -> None:
+        text = text.lower()
+        txns = re.findall(r"\d{8}-[\w.]+", text)
+        if self.mark in text or not {*self.committed, *self.refused}.isdisjoint(txns):
+            self.leaks.append(f"{what} tells of a private repository")
+
+    def visit(self, browser: Browser, node: int, asked: Asked, echoes: Sequence[str] = ()) -> Got:
+        """Checks a response, which may repeat the ``echoes``."""
+        got = reduce(Got.without, echoes, self.look(browser, node, asked))
+        self.check(asked, f"{got.headers}{got.body.decode(errors='replace')}")
+        return got
+
+    def guess(
+        self,
+        browser: Browser,
+        node: int,
+        what: str,
+        right: Asked,
+        wrong: Asked,
+        echoes: Sequence[str] = (),
+    ) -> None:
         """Sends a right and a wrong guess in random order, and compares the responses.
         A busy node may refuse either one."""
-        got = {
-            path: self.look(browser, node, path)
-            for path in (right, wrong)[:: secrets.choice((1, -1))]
-        }
-        if 503 not in (got[right].status, got[wrong].status):
+        if secrets.choice((True, False)):
+            hit, miss = (self.visit(browser, node, each, echoes) for each in (right, wrong))
+        else:
+            miss, hit = (self.visit(browser, node, each, echoes) for each in (wrong, right))
+        if 503 not in (hit.status, miss.status):
             self.pairs += 1
-            self.times_s[what].append((got[right].took_s, got[wrong].took_s))
-            if got[right].stable != got[wrong].stable:
-                self.leaks.append(f"{right} differs from {wrong}")
+            self.times_s[what].append((hit.took_s, miss.took_s))
+            if hit.stable != miss.stable:
+                self.leaks.append(f"{right} gives {hit.stable}, but {wrong} gives {miss.stable}")
 
 
-def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
+@contextmanager
+def cluster_with_receiver() -> Iterator[tuple[Lab, HttpReceiver]]:
+    """Yields three nodes, and the only receiver to which their webhooks may send."""
+    with (
+        HttpReceiver() as receiver,
+        patch.dict(os.environ, GITQUORUM_HOOK_TARGETS=json.dumps([receiver.url])),
+        lab(access="tokens") as cluster,
+    ):
+        yield cluster, receiver
+
+
+def watch(cluster: Lab, receiver: HttpReceiver, pushes: int, per_s: float = PER_S) -> Tally:
     """Sends at least ``pushes`` pushes, and continues until the visitors have requested every
     page."""
     tally = Tally()
     viewers = {"account": account(cluster, "viewer"), "stranger": Browser(cluster)}
     admin = account(cluster, "chief", admin=True)
-    _edit(cluster, {"town": {"kind": "group"}, tally.mark: {"kind": "group"}})
-    names = [cluster.create(f"{tally.mark}/{tally.mark}-{number}") for number in range(PRIVATE)]
-    _edit(
-        cluster,
-        {cluster.create(PUBLIC): {"public": True}, **{name: {"about": name} for name in names}},
-    )
-    cluster.create(OWN)
+    names = _populate(cluster, receiver, tally.mark, admin, viewers["account"])
     with closing(cluster.client(1, PUBLIC)) as client:
-        own = client.push("refs/heads/main", ZERO, *commit(ZERO, "for everybody")).txn
+        own = client.push("refs/heads/more", ZERO, *commit(ZERO, "for everybody")).txn
     with closing(cluster.client(1, names[0])) as client:
-        for text in ("taken", "refused"):
-            client.push("refs/heads/main", ZERO, *commit(ZERO, text))
+        client.push("refs/heads/main", ZERO, *commit(ZERO, "refused"))
     tally.refused = re.findall(r'/-/push/([^"]+)', admin.get(1, "/-/cluster").body.decode())[:1]
     assert "✗ refused" in admin.get(1, f"/-/push/{tally.refused[0]}").words
     done = Event()
@@ -183,6 +236,7 @@ def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
         try:
             wait(lambda: tally.refusals, 60, "a push is committed, and one refused")
             for turn in count():
+                private_pulls.go_on(names[turn % PRIVATE], f"{tally.mark} {turn}", admin)
                 for who, browser in viewers.items():
                     _round(tally, who, browser, turn, names[turn % PRIVATE], own)
                 assert not any(each.done() for each in pushers), [
@@ -204,14 +258,94 @@ def watch(cluster: Lab, pushes: int, per_s: float = PER_S) -> Tally:
         if each.method == "GET" and each not in tally.asked
     ]
     assert not missed, f"not asked for: {missed}"
+    _check_events(tally, receiver, admin)
+    _check_guesses_were_right(tally, admin, names[0])
     return tally
+
+
+def _populate(
+    cluster: Lab, receiver: HttpReceiver, mark: str, admin: Browser, viewer: Browser
+) -> list[str]:
+    """Returns the private repositories, once the viewer has lost its rights on all nodes."""
+    _edit(cluster, {"town": {"kind": "group"}, mark: {"kind": "group"}})
+    names = [cluster.create(f"{mark}/{mark}-{number}") for number in range(PRIVATE)]
+    granted = {"grants": {"viewer": "write"}}
+    _edit(cluster, {cluster.create(PUBLIC): {"public": True, **granted}})
+    _edit(cluster, {name: {"about": name, **granted} for name in names})
+    cluster.create(OWN)
+    cluster.create(GIVEN)
+    private_pulls.add_hooks(viewer, receiver, "viewer", "viewer/*")
+    private_pulls.add_hooks(viewer, receiver, "given", GIVEN)
+    private_pulls.add_hooks(admin, receiver, "chief", f"{mark}/*")
+    for name in (PUBLIC, OWN, GIVEN):
+        private_pulls.discuss(cluster, name, "for everybody", admin, viewer)
+    for name in names:
+        private_pulls.discuss(cluster, name, mark, admin, viewer)
+    assert mark in viewer.get(1, "/-/pulls").words
+
+    _edit(cluster, {name: {"grants": {"viewer": None}} for name in names})
+    private_pulls.must(admin, Call("POST", f"/repos/{GIVEN}/rename", {"to": f"{mark}/given"}))
+    for node in (1, 2, 3):
+        wait(lambda n=node: viewer.get(n, f"/{mark}/given").status == 404, 60, "rights are lost")
+        wait(lambda n=node: viewer.get(n, f"/{GIVEN}").status == 404, 60, "the name is given up")
+    return names
+
+
+def _check_events(tally: Tally, receiver: HttpReceiver, admin: Browser) -> None:
+    """Waits for last events at both accounts' hooks, so that a leak has had time to arrive."""
+    private_pulls.go_on(f"{tally.mark}/given", f"{tally.mark} last", admin)
+    private_pulls.go_on(OWN, "own last", admin)
+
+    def have_arrived() -> bool:
+        found = (
+            private_pulls.formats_with(receiver, "chief", f"{tally.mark} last"),
+            private_pulls.formats_with(receiver, "viewer", "own last"),
+        )
+        return all(each == set(private_pulls.FORMATS) for each in found)
+
+    wait(have_arrived, 120, "the events have arrived in every format")
+    for label in ("viewer", "given"):
+        for event in private_pulls.received(receiver, label):
+            tally.events += 1
+            tally.check(f"an event for {event.split()[0]}", event)
+
+
+def _check_guesses_were_right(tally: Tally, admin: Browser, name: str) -> None:
+    """Somebody with rights can tell each right guess from the wrong one."""
+    absent = _absent(tally, name)
+    echoes = (*private_pulls.echoes_of(name), *private_pulls.echoes_of(absent))
+    for right, wrong in zip(_calls(name), _calls(absent), strict=True):
+        is_always_refused = "AutoMerge" in str(right.body)
+        if right.method == "GET" or ("graphql" in right.path and not is_always_refused):
+            hit, miss = (reduce(Got.without, echoes, admin.call(1, *e)) for e in (right, wrong))
+            assert hit.stable != miss.stable, (right, hit.body)
+    for call in private_pulls.searches():
+        assert tally.mark.encode() in admin.call(1, *call).body, call
+
+
+def _absent(tally: Tally, name: str) -> str:
+    return name.replace(tally.mark, f"y{tally.mark[:0:-1]}")
+
+
+def _calls(name: str) -> list[Call]:
+    return [*private_pulls.rest_calls(name), *private_pulls.graphql_calls(name)]
 
 
 def _round(tally: Tally, who: str, browser: Browser, turn: int, name: str, own: str) -> None:
     nodes = (1 + number % 3 for number in count(turn))
     for path in (*OF_THE_SITE, f"/-/push/{own}", *(f"/{PUBLIC}{page}" for page in OF_A_REPOSITORY)):
-        tally.look(browser, next(nodes), path)
-    absent = name.replace(tally.mark, f"y{tally.mark[:0:-1]}")
+        tally.visit(browser, next(nodes), path)
+    reads = (each for each in private_pulls.rest_calls(PUBLIC) if each.method == "GET")
+    for call in (*reads, *private_pulls.searches(), Call("GET", f"/api/v3/repos/{GIVEN}/pulls")):
+        tally.visit(browser, next(nodes), call)
+
+    absent = _absent(tally, name)
+    echoes = (*private_pulls.echoes_of(name), *private_pulls.echoes_of(absent))
+    for right, wrong in zip(_calls(name), _calls(absent), strict=True):
+        tally.guess(browser, next(nodes), f"{who}, a call", right, wrong, echoes)
+    for form in FORMS:
+        guesses = (Form(f"/{each}{form}") for each in (name, absent))
+        tally.guess(browser, next(nodes), f"{who}, a form", *guesses, echoes)
     for page in OF_A_REPOSITORY:
         tally.guess(
             browser, next(nodes), f"{who}, a repository", f"/{name}{page}", f"/{absent}{page}"
@@ -266,8 +400,8 @@ def main() -> int:
     )
     parser.add_argument("pushes", type=int, nargs="?", default=3000)
     pushes = parser.parse_args().pushes
-    with lab(access="tokens") as cluster:
-        tally = watch(cluster, pushes)
+    with cluster_with_receiver() as (cluster, receiver):
+        tally = watch(cluster, receiver, pushes)
     rate = len(tally.committed) / tally.pushed_s
     lines = [
         (
@@ -275,7 +409,8 @@ def main() -> int:
             f"{machine()}"
         ),
         (
-            f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses: "
+            f"{tally.answers} answers of {tally.size_bytes} bytes, {tally.pairs} pairs of guesses, "
+            f"{tally.events} events: "
             f"{len(tally.leaks)} leaks"
         ),
     ]

@@ -9,8 +9,8 @@ import pytest
 
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, commit
-from tests.longruns.private_pages import PUBLIC, watch
-from tests.support.cluster.lab import Lab, lab
+from tests.longruns.private_pages import PUBLIC, cluster_with_receiver, watch
+from tests.support.cluster.lab import Lab
 from tests.support.cluster.visitor import Browser
 from tests.support.waiting import wait
 
@@ -36,8 +36,8 @@ def operator(cluster: Lab) -> Browser:
 @pytest.mark.long
 @pytest.mark.slow
 def test_the_page_shows_cluster_activity_without_leaking_private_names() -> None:
-    with lab(access="tokens") as cluster:
-        tally = watch(cluster, 50, per_s=8)
+    with cluster_with_receiver() as (cluster, receiver):
+        tally = watch(cluster, receiver, 50, per_s=8)
         sys.stdout.write(
             f"{len(tally.committed)} pushes, {tally.answers} answers, "
             f"{tally.pairs} pairs of guesses\n"

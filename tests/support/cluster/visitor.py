@@ -13,6 +13,9 @@ from urllib.parse import urlencode, urlsplit
 
 from tests.support.cluster.lab import Lab
 
+VARYING = ("date", "x-request-id", "connection")
+"""A node closes the connection if it refuses a request before the body has arrived."""
+
 
 @dataclass(frozen=True)
 class Got:
@@ -28,11 +31,11 @@ class Got:
 
     @property
     def stable(self) -> object:
-        """The response without the headers that differ between any two responses."""
+        """The response without what differs between any two responses."""
         return (
             self.status,
-            self.body,
-            {k: v for k, v in self.headers.items() if k not in ("date", "x-request-id")},
+            re.sub(rb'"request_id": "\w+"', b"", self.body),
+            {k: v for k, v in self.headers.items() if k not in VARYING},
         )
 
     def without(self, asked: str) -> "Got":
