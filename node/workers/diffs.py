@@ -5,11 +5,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Self
 
-from node.protocol.model.object_format import OID_PATTERN
+from node.protocol.model.object_format import OID_PATTERN, is_zero
 from node.workers.charsets import text_of
+from node.workers.git import SUBMODULE
 
 NO_MODE = "000000"
 _INDEX = re.compile(rf"index ({OID_PATTERN})\.\.({OID_PATTERN})")
+_OF_SUBMODULE = re.compile(rf"^(?:(?:new|deleted) file mode|index \S+) {SUBMODULE}$", re.MULTILINE)
 
 
 @dataclass(slots=True)
@@ -24,6 +26,12 @@ class ChangedFile:
     added: int = 0
     removed: int = 0
     binary: bool = False
+
+    @property
+    def patch_key(self) -> tuple[str, str]:
+        """The key of this file's patch in ``patches_of``."""
+        old = _side(self.old_oid, self.old_mode == SUBMODULE)
+        return old, _side(self.oid, self.mode == SUBMODULE)
 
     @classmethod
     def parse(cls, output: bytes) -> list[Self]:
@@ -59,7 +67,7 @@ class ChangedFile:
 
 
 def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
-    """Splits a patch into files, keyed by their old and new object ids.
+    """Splits a patch into files, keyed by their old and new objects.
     Names are not used, since their quoting varies."""
     for part in f"\n{patch}".split("\ndiff --git ")[1:]:
         head, found, body = part.partition("\n@@ ")
@@ -67,5 +75,13 @@ def patches_of(patch: str) -> Iterator[tuple[tuple[str, str], str]]:
             continue
         for line in head.split("\n"):
             if index := _INDEX.match(line):
-                yield (index[1], index[2]), f"@@ {body}".removesuffix("\n")
+                is_submodule = bool(_OF_SUBMODULE.search(head))
+                key = _side(index[1], is_submodule), _side(index[2], is_submodule)
+                yield key, f"@@ {body}".removesuffix("\n")
                 break
+
+
+def _side(oid: str, is_submodule: bool) -> str:
+    """A submodule can name any ID, even that of a file in the same diff.
+    Its patch must not replace that file's."""
+    return f"submodule {oid}" if is_submodule and not is_zero(oid) else oid

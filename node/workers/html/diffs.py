@@ -147,7 +147,7 @@ def between(git: Git, job: Options, old: str, new: str) -> Diff:
 
     hunks = dict(_hunks(text_of(patch))) if complete else {}
     for file in shown:  # if a file became a symlink, git shows a deletion followed by an addition
-        file.rows = hunks.get((file.old_oid, file.oid)) or _both(hunks, file)
+        file.rows = hunks.get(file.patch_key) or _both(hunks, file)
         _decode_rows(file)
 
     binary = [
@@ -244,7 +244,8 @@ def _both(hunks: dict[tuple[str, str], list[Row]], file: File) -> list[Row]:
     changes_kind = file.old_mode[:2] != file.mode[:2]
     if not changes_kind:
         return []
-    return hunks.get((file.old_oid, zero), []) + hunks.get((zero, file.oid), [])
+    old, new = file.patch_key
+    return hunks.get((old, zero), []) + hunks.get((zero, new), [])
 
 
 def _hunks(patch: str) -> Iterator[tuple[tuple[str, str], list[Row]]]:

@@ -208,7 +208,7 @@ def _diff(
 
     shown = []
     for file in files[page]:
-        patch = patches.get((file.old_oid, file.oid))
+        patch = patches.get(file.patch_key)
         shown.append(_file(call, old, new, file, patch))
     return files, shown
 

@@ -62,7 +62,7 @@ class _Diff:
 
     def patch(self, file: ChangedFile, context: int) -> list[str]:
         """Returns the lines of a file's patch, from its first hunk on."""
-        if preloaded := self._patches.get((context, file.old_oid, file.oid)):
+        if preloaded := self._patches.get((context, *file.patch_key)):
             return preloaded.split("\n")
         paths = dict.fromkeys((file.old_path, file.path))
         output = self._git.output(*_DIFF, "-p", f"-U{context}", *self._commits, "--", *paths)
