@@ -40,10 +40,13 @@ def show(git: Git, job: PullJob) -> PullResult:
             return result
         diff = diffs.between(objects.git, job, reviewed, job.oid)
 
-    listing = git.output("diff-tree", "-r", "-M", "-z", "--raw", job.base, job.oid)
-    paths = {file.path for file in ChangedFile.parse(listing)}
+    paths = {file.path for file in _changed(git, job.base, job.oid)}
     # The old side is no commit of the request, so no comment can belong to its lines.
     return _result(diff, paths if job.with_buttons else (), has_left=False, conflicts=conflicts)
+
+
+def _changed(git: Git, old: str, new: str) -> list[ChangedFile]:
+    return ChangedFile.parse(git.output("diff-tree", "-r", "-M", "-z", "--raw", old, new))
 
 
 def _whole(git: Git, job: PullJob, obstacle: str = "") -> PullResult:
@@ -69,9 +72,14 @@ def _replayed(objects: Scratch, reviewed: Diff, fork: str) -> tuple[str, Sequenc
     if not merged.conflict:
         return merged.tree, ()
 
-    if 0 < len(merged.paths) <= CONFLICTS_MAX:
+    # Git names only the new path of a renamed file, but has also removed the old one.
+    conflicts = set(merged.paths)
+    files = _changed(git, reviewed.fork, reviewed.head)
+    paths = sorted(conflicts | {file.old_path for file in files if valid(file.path) in conflicts})
+    is_utf_8 = not any("\ufffd" in valid(path) for path in paths)
+    if 0 < len(conflicts) <= CONFLICTS_MAX and is_utf_8:
         with suppress(Unreadable):  # an index cannot hold every path that a tree can
-            return objects.restore(merged.marked_tree, fork, merged.paths), merged.paths
+            return objects.restore(merged.marked_tree, fork, paths), paths
     raise Refused(f"The reviewed changes no longer apply to the base. {merged.conflict}")
 
 
