@@ -11,7 +11,7 @@ from markupsafe import Markup
 from node.protocol.model.object_format import ObjectFormat, is_zero
 from node.workers.charsets import SNIFF_BYTES, UTF_8, charset_of, decode, is_binary, text_of
 from node.workers.diffs import NO_MODE, ChangedFile, patches_of
-from node.workers.git import SUBMODULE, Absent, Git, TooMuch
+from node.workers.git import LINK, SUBMODULE, Absent, Git, TooMuch
 from node.workers.html.diff_syntax import Side, tokenize
 from node.workers.html.highlighting import Tokens
 from node.workers.html.rows import Row, row_html, rows_of
@@ -29,6 +29,8 @@ FILES_MAX = 1000
 """The list of a diff's files has this many on each page."""
 WIDE_FILES_MAX = 20
 """At most this many binary files in a diff are checked for UTF-16 text."""
+
+_KINDS = {"100755": "executable", LINK: "symbolic link", SUBMODULE: "submodule"}
 
 
 class Options(Protocol):
@@ -89,9 +91,13 @@ class File(ChangedFile):
 
     @property
     def remark(self) -> str:
-        if NO_MODE in (self.old_mode, self.mode):
-            return "new" if self.old_mode == NO_MODE else "deleted"
-        return f"mode {self.old_mode} → {self.mode}" if self.old_mode != self.mode else ""
+        if self.mode == NO_MODE:
+            return "deleted"
+        if self.old_mode == NO_MODE:
+            return f"new {_KINDS.get(self.mode, '')}".rstrip()
+        if self.old_mode != self.mode:
+            return f"mode {self.old_mode} → {self.mode}"
+        return _KINDS[LINK] if self.mode == LINK else ""
 
 
 @dataclass(frozen=True, slots=True)
