@@ -16,6 +16,13 @@ UTF_8 = "UTF-8"
 INVISIBLE = re.compile(
     "[\x00-\x08\x0b-\x1f\x7f-\x9f\u061c\u200e\u200f\u2028-\u202e\u2066-\u2069\ud800-\udfff]"
 )
+_JOINER = "[\u200c\u200d\ufe00-\ufe0f]"
+_WITHOUT_GLYPH = re.compile(
+    "[\xad\u034f\u115f\u1160\u17b4\u17b5\u180e\u200b\u2060-\u2065\u206a-\u206f\u3164\uffa0"
+    "\U000e0000-\U000e0fff]|(?<!^)\ufeff"
+    # Some scripts and emoji need one or two joiners, but only a keycap needs one after ASCII.
+    f"|{_JOINER}{{3,}}|(?<![^\x00-\x7f]){_JOINER}+(?!\u20e3)"
+)
 _WIDE = {
     codecs.BOM_UTF32_LE: "UTF-32LE",
     codecs.BOM_UTF32_BE: "UTF-32BE",
@@ -98,6 +105,13 @@ def text_of(raw: bytes) -> str:
 def visible(text: str) -> str:
     """Escapes control characters, bidi controls, and bytes that are not UTF-8."""
     return INVISIBLE.sub(_escaped, text)
+
+
+def revealed(text: str) -> str:
+    """Escapes characters that browsers do not draw, so that they cannot hide in code or names."""
+    if text.isascii():
+        return text
+    return _WITHOUT_GLYPH.sub(lambda found: found[0].encode("unicode_escape").decode(), text)
 
 
 def _escaped(found: re.Match[str]) -> str:

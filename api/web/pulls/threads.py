@@ -19,7 +19,7 @@ from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.pulls.commits import Diff, Moved
 from node.pulls.records import Anchor, Comment, Resolution, number_of_id
-from node.workers.charsets import visible
+from node.workers.charsets import revealed, visible
 from node.workers.html.rows import row_html, rows_of
 
 BUTTONS = ("reply", "resolve", "reopen")
@@ -77,7 +77,7 @@ class Thread:
     def excerpt(self) -> Markup:
         """The rows that the first comment was written on."""
         _, *rows = rows_of(self.anchor.hunk.split("\n"))
-        return Markup("".join(row_html(row, visible(row.text)) for row in rows))
+        return Markup("".join(row_html(row, visible(revealed(row.text))) for row in rows))
 
 
 async def threads_of(

@@ -18,7 +18,7 @@ from markupsafe import Markup, escape
 
 from node.common.manual import REFERENCE
 from node.common.text.wording import counted, duration
-from node.workers.charsets import INVISIBLE, visible
+from node.workers.charsets import INVISIBLE, revealed, visible
 from node.workers.html.job import PageJob
 from node.workers.html.line_breaks import LineBreaks
 from node.workers.links import Links, fits, manual_address
@@ -97,7 +97,7 @@ def numbered(lines: Iterable[Markup], first: int = 1) -> Markup:
 def name(text: object) -> Markup:
     """Renders an untrusted name on one line."""
     return Markup("<bdi>{}</bdi>").format(
-        visible(str(text)).replace("\n", "\\n").replace("\t", "\\t")
+        visible(revealed(str(text))).replace("\n", "\\n").replace("\t", "\\t")
     )
 
 

@@ -8,7 +8,7 @@ from operator import itemgetter
 
 from markupsafe import Markup
 
-from node.workers.charsets import visible
+from node.workers.charsets import revealed, visible
 from node.workers.html.highlighting import Tokens, line_html
 
 LENGTH_MAX = 400
@@ -24,6 +24,7 @@ def marked(signs: str, texts: Sequence[str], syntax: Sequence[Tokens] = ()) -> l
     ``syntax`` has the tokens of each line. They are used only if they spell that line, because the
     user must see the real text.
     """
+    texts = list(map(revealed, texts))
     changed = [range(0)] * len(texts)
     for run in _REPLACED.finditer(signs):
         for old, new in (
