@@ -130,7 +130,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             begun=begun.name if begun else "",
             orphans=orphans,
             unreviewed=_earlier_review(view, shown.diff),
-            omissions=_omissions(shown, changes, layout),
+            omissions=_omissions(view, shown, changes, layout),
             script=req.root + static.address("review.js"),
         )
 
@@ -150,14 +150,17 @@ def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
 
 
 def _omissions(
-    shown: DiffView, changes: Changes | None, layout: Layout
+    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout
 ) -> list[tuple[str, Sequence[str]]]:
     """Lists what a verdict covers although this page does not show it, with the files' paths."""
     if changes is None:
         return [("the whole diff", ())]
     omissions: list[tuple[str, Sequence[str]]] = []
     if shown.since and not changes.obstacle:
-        omissions.append(("what was already there at the earlier review", ()))
+        author = view.viewer.present(shown.since.author)
+        is_own = view.viewer.wrote(shown.since.author)
+        review = "the earlier review" if is_own else f"the review by {author}, which is not yours"
+        omissions.append((f"what was already there at {review}", ()))
     if shown.ignore_spaces:
         omissions.append(("changes of whitespace", ()))
     if not changes.rows:
@@ -171,6 +174,7 @@ def _omissions(
         "the content of submodules and of files in LFS": [
             file.path for file in files if file.is_pointer
         ],
+        "the bytes of files that are not in UTF-8": [file.path for file in files if file.encoding],
         "long files, until you expand them": [
             file.path for file in files if not layout.is_open(file)
         ],
