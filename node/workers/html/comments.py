@@ -19,7 +19,8 @@ from node.workers.links import ID_PREFIX, Links
 TEXT_S = 1.0
 """The time limit for one text. A slower one is shown as plain text."""
 
-_ANCHOR = re.compile(f'(<[a-z][^<>]*? (?:id="|href="#){ID_PREFIX})')
+_ID = re.compile(f'(<[a-z][^<>]*? id="{ID_PREFIX})')
+_LINK = re.compile(f'(<a(?: [^<>]*?)? href="#{ID_PREFIX})')
 
 
 def run(job: CommentsJob, budget: Budget) -> CommentsResult:
@@ -41,5 +42,6 @@ def run(job: CommentsJob, budget: Budget) -> CommentsResult:
         if left_bytes < 0:
             break
         # Several texts on one page may have the same heading.
-        made[identifier] = _ANCHOR.sub(rf"\g<1>{identifier}-", str(html))
+        own = rf"\g<1>{identifier}-"
+        made[identifier] = _LINK.sub(own, _ID.sub(own, str(html)))
     return CommentsResult(texts=made, cache_s=0)

@@ -217,6 +217,13 @@ async def test_a_new_comment_renders_only_itself(t, monkeypatch):
     assert jobs == [["The description", "First"], ["Second"]]
 
 
+async def test_a_footnote_leads_to_its_own_text(t):
+    await t.propose("topic", body="Why?[^1]\n\n[^1]: Because.")
+    html = (await visit(t, "carol", PULL)).html
+    assert 'href="#md-0-fn1"' in html
+    assert 'id="md-0-fn1"' in html
+
+
 async def test_commits_are_listed_oldest_first(t):
     onto = await t.tip()
     more = b"".join(
