@@ -85,8 +85,8 @@ test-accidents: .venv/.installed ## operators' accidents, repaired by doctor's a
 test-stateful: .venv/.installed ## random operations on stored data and rights, compared with models; MINUTES=20 SEED=1
 	$(PY) -m tests.stateful --minutes $(or $(MINUTES),20) --seed $(or $(SEED),1) $(ARGS)
 
-test-merges: .venv/.installed ## random pushes, reviews and merges, compared with a model; MINUTES=3 SEED=1 ARGS=--planted
-	$(PY) -m tests.stateful.pulls --minutes $(or $(MINUTES),3) --seed $(or $(SEED),1) $(ARGS)
+test-merges: .venv/.installed ## random pushes, reviews and merges, compared with a model; MINUTES=8 SEED=1 ARGS=--planted
+	$(PY) -m tests.stateful.pulls --minutes $(or $(MINUTES),8) --seed $(or $(SEED),1) $(ARGS)
 
 test-nemesis: setup ## ten minutes of faults on real nodes; MINUTES=60 SEED=1 ARGS=--placement
 	$(PY) -m tests.longruns.nemesis --minutes $(or $(MINUTES),10) $(if $(SEED),--seed $(SEED)) $(ARGS)

@@ -123,7 +123,8 @@ class Run:
         for url in self._site.urls():
             losses = self._farm.losses(url)
             assert not losses, f"{url} has {len(losses)} losses, such as {losses[:3]}"
-        return "every node shows every acknowledged push and status"
+        assert self._farm.requests, "the farm has opened no pull request"
+        return "every node shows every acknowledged push, status and pull request"
 
     def _healthy(self):
         self._site.cli("doctor")

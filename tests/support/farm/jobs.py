@@ -1,7 +1,8 @@
 """The farm's jobs, and what they were told.
 
 A job gets its own token, polls the refs, makes a shallow clone, and reports ``pending`` and then a
-result. One job in five follows a push. Each step goes to a random node, and to the others if that
+result. One job in five follows a push. From level 8, a branch has a pull request, on which its job
+comments, and which is later merged. Each step goes to a random node, and to the others if that
 fails. The seed and a job's number decide its choices, but not how it interleaves with other jobs.
 """
 
@@ -13,6 +14,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
+from math import inf
 from random import Random
 from threading import Event, Semaphore
 from typing import NamedTuple
@@ -27,6 +29,7 @@ TOKEN_MINUTES = 15
 PATIENCE_S = 180
 RUNNERS = 16
 PAGE = 100
+PULLS_LEVEL = 8
 
 
 class Report(NamedTuple):
@@ -75,15 +78,26 @@ class Farm:
         self._seed = seed
         self._numbers = count(1)
         self._wrong_answers = []
+        self._has_pulls = False
 
     def prepare(self):
         """Creates the owner as a group, and its repositories. The cluster must be healthy."""
         url = self.client.urls()[0]
+        self._has_pulls = self._can_open_requests(url)
         if self.client.token:
             self.client.call(url, "PATCH", "/access", {self._owner: {"kind": "group"}})
         for project in self.projects:
             self.client.call(url, "POST", "/repos", {"repo_id": project.name})
             project.push(url, project.next_updates(0, Random(f"{self._seed} {project.name}")))
+
+    def _can_open_requests(self, url):
+        level = self.client.call(url, "GET", "/health")["level"]
+        is_person = not self.client.token or self.client.call(url, "GET", "/whoami").get("account")
+        return level >= PULLS_LEVEL and bool(is_person)
+
+    @property
+    def requests(self):
+        return [each for project in self.projects for each in [*project.pulls.by_branch.values()]]
 
     def run(self, jobs, runners=4):
         """Runs this many jobs without a pause."""
@@ -130,19 +144,22 @@ class Farm:
         passed = sum(job.ok for job in self.jobs)
         statuses = sum(len(job.reports) for job in self.jobs)
         failures = sum(len(job.failures) for job in self.jobs)
+        merged = sum(each.merged_at < inf for each in self.requests)
         return (
-            f"{passed:,} of {len(self.jobs):,} jobs passed, with {statuses:,} statuses "
+            f"{passed:,} of {len(self.jobs):,} jobs passed, with {statuses:,} statuses, "
+            f"{merged:,} of {len(self.requests):,} pull requests merged, "
             f"and {failures:,} failed requests"
         )
 
     def losses(self, url=None, before=None):
-        """Describes each wrong answer to a job, and each acknowledged push or status that the node
-        does not show. For a restored cluster, ``before`` is when its backup began."""
+        """Describes each wrong answer to a job, and each acknowledged write that the node does
+        not show. For a restored cluster, ``before`` is when its backup began."""
         url = url or self.client.urls()[0]
         before = before or time.monotonic()
         found = self._wrong_answers.copy()
         for project in self.projects:
             found += project.losses(project.refs(self.client, url), before)
+            found += project.pulls.losses(url, before)
 
         reported = defaultdict(set)
         for job in self.jobs.copy():
@@ -171,14 +188,17 @@ class Farm:
                 with job.project.turn:
                     updates = job.project.next_updates(number, chance)
                     branch = next(iter(updates))
-                    step(job.project.push, updates)
+                    self._push(step, job.project, updates)
             if self.client.token:
                 step(self._create_token, job)
             runner = replace(self.client, token=job.token)
             step(self._poll, job, runner)
             step(self._clone, job, runner, branch)
             step(self._report, job, runner, "pending")
-            step(self._report, job, runner, "failure" if chance.random() < 0.1 else "success")
+            state = "failure" if chance.random() < 0.1 else "success"
+            step(self._report, job, runner, state)
+            if branch in job.project.pulls.by_branch:
+                step(job.project.pulls.comment, branch, runner, f"Job {number}: {state}")
             job.ok = True
         except Failed:
             pass  # the job has recorded it
@@ -186,6 +206,15 @@ class Farm:
             job.project.built.append(branch)
         job.ended_at = time.monotonic()
         self.jobs.append(job)
+
+    def _push(self, step, project, updates):
+        """After the merge of a request, the push only deletes its branch."""
+        for ref in updates.keys() & project.pulls.by_branch.keys():
+            step(project.push, {ref: updates[MAIN]})
+            step(project.pulls.merge, ref, updates[MAIN])
+        step(project.push, updates)
+        if self._has_pulls and MAIN not in updates:
+            step(project.pulls.open, *updates)
 
     def _on_any_node(self, job, chance, step, *arguments):
         urls = list(self.client.urls())

@@ -1,13 +1,15 @@
 """One repository of the farm, and its developers, whose branches come and go.
 
-``main`` only moves forward, and any other branch is created once and deleted once. So a push can be
-repeated, and one with an unknown outcome cannot make the next one fail.
+``main`` only moves forward, and any other branch is created, rebased and deleted at most once. So a
+push can be repeated, and one with an unknown outcome cannot make the next one fail.
 """
 
 import time
 from collections import deque
 from math import inf
 from threading import Lock
+
+from tests.support.farm.pulls import Pulls
 
 MAIN = "refs/heads/main"
 OPEN_BRANCHES = 3
@@ -21,12 +23,14 @@ class Project:
         """Held from the making of a commit until the end of its push."""
         self.built = deque()
         """The branches whose job has ended, oldest first."""
+        self.pulls = Pulls(self, client)
         self._folder = folder
         self._client = client
         self._main = []
         """The commits of ``main``, oldest first, whether or not their push was acknowledged."""
         self._acknowledged = []
-        self._closed = set()
+        self._closed = {}
+        """For each branch that is being closed, the commit that replaces it."""
         client.git(folder.parent, "init", "--quiet", "--bare", folder.name)
 
     def next_updates(self, number, chance):
@@ -39,11 +43,11 @@ class Project:
         if not self.built:
             return {MAIN: commit}
         branch = self.built.popleft()
-        self._closed.add(branch)
+        self._closed[branch] = commit
         return {MAIN: commit, branch: ""}
 
     def push(self, url, updates):
-        refspecs = [f"{commit}:{ref}" for ref, commit in updates.items()]
+        refspecs = [f"{'+' * (ref != MAIN)}{commit}:{ref}" for ref, commit in updates.items()]
         self._client.git(self._folder, "push", "--quiet", f"{url}/{self.name}.git", *refspecs)
         self._acknowledged.append((time.monotonic(), updates))
 
@@ -60,7 +64,7 @@ class Project:
         for ref, commit in expected.items():
             allowed = self._main[self._main.index(commit) :] if ref == MAIN else [commit]
             if ref in self._closed:
-                allowed.append("")
+                allowed += [self._closed[ref], ""] if commit else []
             if shown.get(ref, "") not in allowed:
                 yield f"{self.name} has {ref} at {shown.get(ref)}, after a push of {commit or None}"
 
