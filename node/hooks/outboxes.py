@@ -60,6 +60,8 @@ class Outboxes:
             async for change in changes:
                 if outbox.size >= size_max:
                     return
+                for base in outbox.requests.bases_deleted_by(change):
+                    outbox.requests.replace_base(base, await pulls.base_of(register, base))
                 outbox.enqueue(outbox.requests.read(change))
 
     def _has_room(self, outbox: Outbox, moved: Movement) -> bool:

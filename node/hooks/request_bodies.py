@@ -32,6 +32,9 @@ class PullRecords(Protocol):
 
     async def open_summaries(self, register: Register) -> list[Summary]: ...
 
+    async def base_of(self, register: Register, base: str) -> str:
+        """Returns the branch that has taken a deleted base's place, or else ``base``."""
+
     async def present(self, register: Register, number: int, identifier: int) -> Present: ...
 
 

@@ -65,6 +65,19 @@ class RequestHistory:
         for number, (head, base, is_open) in (present | first).items():
             self._set(number, head, base, is_open=is_open)
 
+    def bases_deleted_by(self, change: Change) -> set[str]:
+        """A stacked request then gets a new base without a write, and so without a note."""
+        updates = (update for request in change.requests for update in request.updates)
+        deleted = {update.ref for update in updates if update.new == ZERO_OID}
+        if not deleted:
+            return set()
+        bases = (base for each in self._bases.values() for base in each.values())
+        return {base for base in bases if branch_ref(base) in deleted}
+
+    def replace_base(self, former: str, base: str) -> None:
+        for bases in self._bases.values():
+            bases.update({number: base for number, each in bases.items() if each == former})
+
     def read(self, change: Change) -> list[RequestEvent]:
         """Returns the events of the change that follows ``end``."""
         self.end = change.position.version

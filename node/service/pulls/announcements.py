@@ -29,6 +29,9 @@ class AnnouncedPulls:
     async def open_summaries(self, register: Register) -> list[Summary]:
         return await self._reader.open_summaries(register)
 
+    async def base_of(self, register: Register, base: str) -> str:
+        return await self._reader.base_of(register, base)
+
     async def present(self, register: Register, number: int, identifier: int) -> Present:
         stored = await self._reader.get(register, number)
         comments = await self._reader.store.comments(register, stored, [identifier])

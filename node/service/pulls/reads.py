@@ -84,14 +84,14 @@ class PullReader:
     async def _current(self, register: Register, pull: Pull) -> Pull:
         if not pull.is_open:
             return pull
-        pull = with_base(pull, await self._base_of(register, pull.base))
+        pull = with_base(pull, await self.base_of(register, pull.base))
         return replace(
             pull,
             head_oid=tip_of(register, pull.head) or pull.head_oid,
             base_oid=tip_of(register, pull.base) or pull.base_oid,
         )
 
-    async def _base_of(self, register: Register, base: str) -> str:
+    async def base_of(self, register: Register, base: str) -> str:
         """If a base was merged and then deleted, the branch that it was merged into takes its
         place. So a stacked request outlives the one below it."""
         if tip_of(register, base):
@@ -114,7 +114,7 @@ class PullReader:
     async def _open(self, register: Register) -> list[Entry]:
         entries = await self.store.entries(register, OPEN_REFS)
         stored_bases = {entry.summary.base for entry in entries}
-        bases = {base: await self._base_of(register, base) for base in stored_bases}
+        bases = {base: await self.base_of(register, base) for base in stored_bases}
         if all(base == present for base, present in bases.items()):
             return entries
         return [Entry(replace(summary, base=bases[summary.base]), oid) for summary, oid in entries]

@@ -264,6 +264,23 @@ async def test_a_refused_event_holds_up_only_its_own_request(tmp_path):
         assert len(set(map(str, hooks.bodies("own")))) == len(hooks.posts("own"))
 
 
+async def test_a_push_to_a_stacked_request_is_announced_with_its_new_base(tmp_path):
+    async with watched(tmp_path) as (t, hooks):
+        await hooks.add("ci", events=["pull_request"], refs=["refs/heads/main"])
+        # The refusal keeps the outbox, and with it what the sender knows of the requests.
+        hooks.refuse()
+        await t.propose("lower")
+        await until(lambda: hooks.receiver.tried)
+        await t.propose("upper", base="lower")
+        await t.land(1)
+        await t.bob("DELETE", "git/refs/heads/lower", status=204)
+        await t.write("upper", "more", "1\n")
+        hooks.accept()
+        await hooks.settle()
+        assert sorted(hooks.actions("ci")) == [("closed", 1), ("opened", 1), ("synchronize", 2)]
+        assert {each["pull_request"]["base"]["ref"] for each in hooks.bodies("ci")} == {"main"}
+
+
 async def test_a_hook_learns_nothing_from_before_it_asked_or_after_it_lost_its_rights(
     tmp_path, monkeypatch
 ):
