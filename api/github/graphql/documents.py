@@ -36,7 +36,7 @@ _INTROSPECTED = dict.fromkeys(("types", "fields"), 100) | dict.fromkeys(
 )
 """The assumed lengths of the lists that graphql-core fills at once.
 ``Work`` counts the items of all other lists as they are returned."""
-_EXCLUDED_NAME = re.compile(r"(?i)issue(?!comment|count)|label|milestone|assign")
+_EXCLUDED_NAME = re.compile(r"(?i)issue(?!comment|count|order)|label|milestone|assign")
 
 
 def checked(text: str, variables: Mapping[str, Any]) -> DocumentNode:
