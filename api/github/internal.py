@@ -80,8 +80,9 @@ async def call(
 
     await req.request.app(scope | {"query_string": urlencode(query).encode()}, receive, send)
     if not sent or sent[-1].get("more_body", len(sent) == 1):
+        doubt = "" if method == "GET" else " The request may or may not have taken effect."
         raise problem(
-            "no-answer", "The node that stores the repository did not finish its response."
+            "no-answer", f"The node that stores the repository did not finish its response.{doubt}"
         )
     kept = {
         name.decode(): value.decode()

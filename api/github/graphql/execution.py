@@ -110,13 +110,22 @@ def _resolve(source: Json, info: "GraphQLResolveInfo[Work]", **arguments: Any) -
         return _counted(work, source[info.field_name])
     given = {camel_to_snake(name): value for name, value in arguments.items()}
     value = resolver(work, source, **given)
-    return _awaited(work, value) if is_awaitable(value) else _counted(work, value)
+    if is_awaitable(value):
+        return _awaited(work, value)
+    _count_page(work, value)
+    return _counted(work, value)
 
 
 async def _awaited(work: Work, pending: Awaitable[Any]) -> Any:
     value = await pending
+    _count_page(work, value)
     await work.pause()
     return _counted(work, value)
+
+
+def _count_page(work: Work, value: Any) -> None:
+    """A page's items are built even if the query selects only their number."""
+    work.spend(fields=len(value.get("nodes", ())) if isinstance(value, dict) else 0)
 
 
 def _counted(work: Work, value: Any) -> Any:

@@ -70,7 +70,11 @@ class Work:
                     f"The query needs git more than {COSTLY_CALLS_MAX} times. {_SHORTEN}",
                 )
             self._reads[key] = asyncio.create_task(self._send("GET", path, **query))
-        return await asyncio.shield(self._reads[key])
+        content = await asyncio.shield(self._reads[key])
+        # Many fields may have waited for this response, and each is about to convert it.
+        await self.pause()
+        self.spend()
+        return content
 
     async def find(self, path: str, **query: Any) -> Any:
         """Like ``read``, but gives ``None`` if the resource is absent or the repository empty."""
@@ -109,6 +113,7 @@ class Work:
         return content
 
     def spend(self, *, calls: int = 0, fields: int = 0, size_bytes: int = 0) -> None:
+        """Raises ``Problem`` if a limit is exceeded, now or earlier."""
         self._calls += calls
         self._fields += fields
         self._bytes += size_bytes
