@@ -99,6 +99,18 @@ FAULTS = [
         (r"^grants .*'changes committed': (\d+)",),
     ),
     Proof(
+        "reviews",
+        "No review is lost, no merge passes a veto, and a request lands once",
+        f'make test-nemesis MINUTES=15 ARGS="--pulls --pace 5" {_FARM}',
+        18,
+        "No violation in {} acknowledged reviews and {} merges. A veto stopped {} more",
+        (
+            r"^pulls .*'acknowledged reviews': (\d+)",
+            r"^pulls .*'merged': (\d+)",
+            r"^pulls .*'merges stopped by a veto': (\d+)",
+        ),
+    ),
+    Proof(
         "second-region",
         "A second region loses nothing",
         "longruns.nemesis --outposts --pace 6 --faults "
@@ -230,6 +242,14 @@ STORAGE = [
         21,
         "No finding in {} steps",
         (r"^ *([\d,]+) \(steps\)",),
+    ),
+    Proof(
+        "merges",
+        "Only what a second person has approved reaches a protected branch",
+        "stateful.pulls --minutes 8 --seed 1",
+        8.5,
+        "No violation in {} steps, which covered every situation of the model",
+        (r"^(\d+) steps without a violation",),
     ),
     Proof(
         "crash-points",
@@ -467,8 +487,36 @@ OPERATIONS = [
         "The manual's recipes for CI work",
         "make test-slow TESTS=tests/cluster/clients/test_ci.py",
         2,
-        "Buildbot let only a green commit reach `main`, with a node killed. "
-        "GoReleaser published a release",
+        "Buildbot let only a green commit reach `main`, and only a green request be merged, "
+        "with a node killed. GoReleaser published a release",
+    ),
+    Proof(
+        "browser-review",
+        "A review in the browser outlasts a node",
+        "make test-slow TESTS=tests/browser/test_review_story.py",
+        2,
+        "In Chromium, three accounts took a change from a veto to its merge. axe found nothing",
+    ),
+    Proof(
+        "gh",
+        "`gh pr` works unchanged",
+        "make test-slow TESTS=tests/integration/api/github/test_gh_pr.py",
+        2,
+        "The current gh opened, reviewed and merged requests, also through a node without a copy",
+    ),
+    Proof(
+        "renovate",
+        "Renovate works unchanged",
+        "make test-slow TESTS=tests/cluster/clients/test_renovate.py",
+        4,
+        "It opened, updated, merged, closed and reopened its requests",
+    ),
+    Proof(
+        "opentofu",
+        "OpenTofu manages settings and rules",
+        "make test-slow TESTS=tests/cluster/clients/test_terraform.py",
+        2,
+        "It set a rule with approvals, and its second plan was empty",
     ),
     Proof(
         "octokit",
