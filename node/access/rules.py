@@ -115,10 +115,13 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
 
 def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:
     """Returns why the request is refused regardless of the client's rights, or an empty string."""
-    is_reserved = on in RESERVED or on.startswith(f"{SYSTEM}/")
-    is_read_only = on == ACCESS_REPOSITORY.key or (is_reserved and holder != CLUSTER)
-    if right > Right.READ and is_read_only:
-        return f"the name {on} is reserved: choose another one"
+    if right > Right.READ and on == ACCESS_REPOSITORY.key:
+        return f"the repository {on} is reserved for the access records: the nodes maintain it"
+    if right > Right.READ and holder != CLUSTER:
+        if on.startswith(f"{SYSTEM}/"):
+            return f"the name {on} is reserved for the cluster's own use: ask an operator"
+        if on in RESERVED:
+            return f"the name {on} is reserved: choose another one"
     if right is Right.WRITE and access.named(on).archived:
         return (
             f"the repository {on} is archived, and accepts no pushes until an admin unarchives it"

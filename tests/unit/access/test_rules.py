@@ -167,14 +167,23 @@ def test_each_client_has_exactly_its_expected_rights(
             Right.WRITE,
             "gitquorum/access",
             "forbidden",
-            "the name gitquorum/access is reserved: choose another one",
+            "the repository gitquorum/access is reserved for the access records: "
+            "the nodes maintain it",
         ),
         (
             OPERATOR,
             Right.ADMIN,
             "gitquorum/access",
             "forbidden",
-            "the name gitquorum/access is reserved: choose another one",
+            "the repository gitquorum/access is reserved for the access records: "
+            "the nodes maintain it",
+        ),
+        (
+            "ada-all",
+            Right.ADMIN,
+            "gitquorum/selfcheck",
+            "forbidden",
+            "the name gitquorum/selfcheck is reserved for the cluster's own use: ask an operator",
         ),
         (
             "ada-all",
