@@ -45,19 +45,30 @@ async def show(req: PageRequest) -> Page:
 def _row(req: PageRequest, item: Item) -> Row:
     state = req.service.access.state
     name = state.lists.name_of(item.repository)
-    note, tone = (_REASONS[item.reason], "") if item.reason else _review_of(req, item.pull)
+    note, tone = (_REASONS[item.reason], "") if item.reason else _review_of(req, item)
     author = people.present(state, item.pull.author)
     return Row(item.pull, Links(name, root=req.root), author, note, tone)
 
 
-def _review_of(req: PageRequest, pull: OpenPull) -> tuple[str, str]:
+def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
     """Says what reviewers have done. Only the request's own page can tell whether that suffices."""
     state = req.service.access.state
+    pull = item.pull
     if not all(verdict.approves for verdict in pull.verdicts):
         return "Changes requested", "bad"
     if pull.reviewers:
-        names = ", ".join(people.present(state, each) for each in pull.reviewers)
-        return f"Waiting for {names}", ""
-    if any(verdict.head == pull.head_oid for verdict in pull.verdicts):
+        names = [people.present(state, each) for each in pull.reviewers]
+        gone = [each for each in names if not people.may_be_asked(state, each, item.repository)]
+        if gone:
+            return f"Asked, but without access: {', '.join(gone)}", "warn"
+        return f"Waiting for {', '.join(names)}", ""
+    if not pull.verdicts:
+        return "No review yet", ""
+    valid = [
+        each for each in pull.verdicts if people.may_write(state, each.author, item.repository)
+    ]
+    if not valid:
+        return "Approval does not count", "warn"
+    if any(verdict.head == pull.head_oid for verdict in valid):
         return "Approved", "good"
-    return "Changed since its approval" if pull.verdicts else "No review yet", ""
+    return "Changed since its approval", ""

@@ -32,6 +32,14 @@ def right_now(access: AccessState, login: str, repository: RepoId) -> Right:
     return right_of(access, who, repository) if who else Right.NONE
 
 
+def may_write(access: AccessState, login: str, repository: RepoId) -> bool:
+    return right_now(access, login, repository) >= Right.WRITE
+
+
+def may_be_asked(access: AccessState, login: str, repository: RepoId) -> bool:
+    return right_now(access, login, repository) >= Right.READ
+
+
 def is_approver(
     access: AccessState, login: str, repository: RepoId, approvers: Iterable[str]
 ) -> bool:
@@ -53,6 +61,6 @@ def disqualification(access: AccessState, pull: Pull, login: str, repository: Re
         return "is the request's author"
     if is_among(access, login, pull.pushers):
         return f"has pushed to {pull.head}, or has added commits by changing the base"
-    if right_now(access, login, repository) < Right.WRITE:
+    if not may_write(access, login, repository):
         return "is not an account that may write to the repository"
     return ""

@@ -81,7 +81,7 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
     if pull.draft:
         unmet.append(Unmet(Lack.DRAFT, "The request is still a draft: mark it as ready"))
     verdicts = standing_verdicts(access, pull)
-    unmet += [_veto(access, each) for each in verdicts if each.verdict == "changes_requested"]
+    unmet += [_veto(access, case, each) for each in verdicts if each.verdict == "changes_requested"]
 
     approvals = [each for each in verdicts if each.verdict == "approved"]
     ignored = {each.id: why for each in approvals if (why := _flaw(access, case, each))}
@@ -169,10 +169,13 @@ def _obstacle(case: Case) -> Unmet | None:
     return None
 
 
-def _veto(access: AccessState, review: Review) -> Unmet:
+def _veto(access: AccessState, case: Case, review: Review) -> Unmet:
     name = people.present(access, review.author)
-    reason = f"Changes are requested by {name}, who must approve, unless an admin dismisses that"
-    return Unmet(Lack.VETO, reason)
+    if people.may_write(access, name, case.repository):
+        way_out = "who must approve, unless an admin dismisses that"
+    else:
+        way_out = "who can no longer approve: ask an admin to dismiss that review"
+    return Unmet(Lack.VETO, f"Changes are requested by {name}, {way_out}")
 
 
 def _flaw(access: AccessState, case: Case, approval: Review) -> str:
@@ -185,10 +188,11 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
         return f"{name} {why}"
     if pull.pushed_oid != case.head:
         author = people.present(access, pull.author)
-        return (
-            f"it is not known whether {name} has pushed to {pull.head}, "
-            f"so {author} must push to it, or close and reopen the request"
-        )
+        if people.may_write(access, author, case.repository):
+            way_out = f"{author} must push to it, or close and reopen the request"
+        else:
+            way_out = "close this request, whose author can no longer write, and open a new one"
+        return f"it is not known whether {name} has pushed to {pull.head}, so {way_out}"
     if approval.base != pull.base:
         return f"{name} has approved a merge into {approval.base}, and must review again"
     if seen in case.assessment.gone:

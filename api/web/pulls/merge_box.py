@@ -21,6 +21,7 @@ from api.web.pull_forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
 from node.access.rules import client_of
 from node.ports.errors import Busy
+from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import Lack, Unmet, standing_verdicts, unlisted
 from node.service.pulls import branches
@@ -35,6 +36,7 @@ class Reviewer(NamedTuple):
     review: Review | None
     """The verdict that stands, if there is one."""
     is_asked: bool
+    has_access: bool
     counts: bool = False
     why_not: str = ""
     """Why an approval does not count. It is empty too while there is no result to approve."""
@@ -103,7 +105,8 @@ def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterato
     verdicts = {present(each.author): each for each in standing_verdicts(access, view.pull)}
     for name in dict.fromkeys([*verdicts, *asked]):
         review = verdicts.get(name)
-        reviewer = Reviewer(name, review, name in asked)
+        has_access = may_be_asked(access, name, req.register.repository)
+        reviewer = Reviewer(name, review, name in asked, has_access)
         if review is None or judged is None:
             yield reviewer
         elif name in judged.judgment.approvers:

@@ -201,7 +201,7 @@ class Requests:
             for login in wanted:
                 if people.is_among(access, login, [pull.author]):
                     raise custom("Review cannot be requested from pull request author")
-                if people.right_now(access, login, attempt.register.repository) < Right.READ:
+                if not people.may_be_asked(access, login, attempt.register.repository):
                     raise custom(f"Reviews may only be requested from collaborators, not {login}")
             reviewers = joined((people.present(access, each) for each in pull.reviewers), wanted)
             if len(reviewers) > REVIEWERS_MAX:
