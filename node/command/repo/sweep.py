@@ -165,6 +165,7 @@ def _warning(copies: list[RemainingCopy]) -> Iterator[str]:
     yield "What the sweep removes can remain in:"
     for each in copies:
         yield printable(f"  {each.place}: {each.advice}")
+    yield "  the comments of pull requests that quote it: delete those, and sweep again"
     yield "  forks, unscheduled backups and clones; a clone can also push it again"
 
 

@@ -29,5 +29,6 @@ def test_the_command_polls_infrequently_during_a_long_sweep(
     said = capsys.readouterr()
     assert "324.5 MB, which takes minutes" in said.err
     assert "swept git/git: " in said.out
+    assert "the comments of pull requests" in said.out
     assert len(pauses) < 100
     assert sum(pauses) <= 600 + sweep.POLL_S_MAX
