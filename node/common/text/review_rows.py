@@ -50,8 +50,10 @@ def detail(row: ReviewRow) -> str:
 
 
 def evidence(row: ReviewRow) -> str:
+    # Every branch was pushed by somebody, but a restore forgets by whom.
+    pushers = ", ".join(row["pushers"]) or "unknown"
     return (
-        f"by {row['author']}; pushers: {_listed(row['pushers'])}; "
+        f"by {row['author']}; pushers: {pushers}; "
         f"approvers: {_listed(row['approvers'])}; statuses: {_listed(_statuses(row))}"
     )
 

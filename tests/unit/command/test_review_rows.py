@@ -1,0 +1,8 @@
+"""The words of the report on reviews."""
+
+from node.common.text.review_rows import evidence
+
+
+def test_pushers_that_a_restore_has_forgotten_are_shown_as_unknown():
+    row = {"author": "bob", "pushers": [], "approvers": ["carol"], "statuses": []}
+    assert evidence(row) == "by bob; pushers: unknown; approvers: carol; statuses: none"
