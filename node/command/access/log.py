@@ -45,6 +45,9 @@ def show(
     Exits with 1 if some of its records are lost."""
     if since and until and since >= until:
         raise CommandError("--since must be earlier than --until", Exit.USAGE)
+    if account and "/" in account:
+        advice = "leave it out, and look for a repository in the column 'record'"
+        raise CommandError(f"NAME must be an account: {advice}", Exit.USAGE)
     wanted = {
         "account": account and owner_name(account),
         "from": since and f"{since.isoformat()}Z",

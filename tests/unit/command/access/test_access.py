@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from node.access.edit import merged
 from node.client import records
-from node.client.errors import Exit
+from node.client.errors import CommandError, Exit
 from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
@@ -491,6 +491,11 @@ def test_overlapping_protection_rules_are_reported(
 
 
 # ---------------------------------------------------------------- the access log
+
+
+def test_the_log_says_where_to_find_a_repository(node: AccessNode) -> None:
+    with pytest.raises(CommandError, match="column 'record'"):
+        log.show(node.url, "acme/web", Output())
 
 
 def test_the_log_describes_each_change_in_words(node: AccessNode, capsys: Capture) -> None:
