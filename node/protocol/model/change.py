@@ -202,7 +202,8 @@ class Request:
     Set only in a creation request, from level 3 on."""
     note: str | Unset = UNSET
     """What the request does to a pull request (``pulls/notes.py``), from level 8 on.
-    It is informational: no safety rule uses it."""
+    Only webhooks use it. The digest leaves it out, so that the commands of 0.8.0 can still verify
+    a backup. The journal's checksums protect it from damage."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)
@@ -421,8 +422,6 @@ class Change(_Remembered):
                 lines.append(f"access {request.access_version}")
             if request.object_format is not UNSET:
                 lines.append(f"format {request.object_format.value}")
-            if request.note is not UNSET:
-                lines.append(f"note {json.dumps(request.note)}")
         if self.value:
             lines.append(f"value {self.value}")
         return digest_of(*lines)
