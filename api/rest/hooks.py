@@ -12,7 +12,7 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.hook_events import EVENTS, PUSH
+from node.access.hook_events import EVENTS, PUSH, SentEventName
 from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
 from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.answers.access import AccessChanged
@@ -39,7 +39,7 @@ class _HookBody(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     repos: Annotated[tuple[str, ...], msgspec.Meta(min_length=1, max_length=PATTERNS_MAX)]
     format: Literal["gitquorum", "github", "slack"] = "gitquorum"
     refs: Annotated[tuple[str, ...], msgspec.Meta(max_length=LIMIT_PATTERNS_MAX)] = ()
-    events: tuple[str, ...] = (PUSH,)
+    events: Annotated[tuple[SentEventName, ...], msgspec.Meta(min_length=1)] = (PUSH,)
 
 
 HOOK_PROPERTIES: dict[str, dict[str, object]] = {

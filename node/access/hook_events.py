@@ -1,13 +1,14 @@
 """The events that a webhook can ask for. They have GitHub's names in every format."""
 
 from collections.abc import Collection
-from typing import Literal, get_args
+from typing import Final, Literal, get_args
 
 RequestEventName = Literal[
     "pull_request", "pull_request_review", "pull_request_review_comment", "issue_comment"
 ]
+SentEventName = Literal["push", RequestEventName]
 
-PUSH = "push"
+PUSH: Final = "push"
 REQUEST_EVENTS: tuple[RequestEventName, ...] = get_args(RequestEventName)
 EVENTS = (PUSH, *REQUEST_EVENTS)
 

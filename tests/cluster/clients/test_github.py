@@ -70,7 +70,7 @@ def unused(monkeypatch):
     # These are covered by tests/integration/api/github/test_settings.py.
     routes -= set(ROUTES[: len(SETTINGS)])
     # Covered by integration tests.
-    routes -= {each for each in ROUTES if re.search("/(status|releases)", each.path)}
+    routes -= {each for each in ROUTES if re.search("/(status|check-runs|releases)", each.path)}
     # These are covered by test_pull_requests.py.
     routes -= {each for each in ROUTES if re.search("/(pulls|issues)", each.path)}
 

@@ -46,7 +46,7 @@ def unused(monkeypatch):
         called = {e for e in routes if e.method == prepared.method and e.pattern.match(path)}
         line = f"{prepared.method} {path.split('/', 6)[-1]}"
         model = next((MODELS[each] for each in MODELS if re.fullmatch(each, line)), None)
-        if answer.ok:
+        if answer.ok or line.endswith(("/labels", "/assignees")):  # adding those is always refused
             routes.difference_update(called)
         if model and answer.content:
             validate(model if answer.ok else "BasicError", answer.json())
@@ -92,6 +92,9 @@ def test_pygithub_takes_a_change_from_its_branch_to_its_merge(ssh, unused, objec
         (commit,) = seen.get_commits()
         assert [each.filename for each in seen.get_files()] == ["topic"]
         assert list(seen.get_labels()) == []
+        for add in (seen.add_to_labels, seen.set_labels, seen.add_to_assignees):
+            with pytest.raises(GithubException, match="gitquorum has no"):
+                add("anything")
         line = {"path": "topic", "line": 2, "body": "Why b?"}
         veto = seen.create_review(commit, "Not yet", "REQUEST_CHANGES", [line])
         veto.edit("Not like this")
