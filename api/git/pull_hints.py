@@ -13,7 +13,6 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
-from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from node.workers.links import Links
 
@@ -39,20 +38,20 @@ async def hints(
     if len(commands) > REFS_MAX or region_of(name):
         return ""
     branches = [each for each in commands if each.ref.startswith(_HEADS) and not each.deletes]
-    if not (branches and service.pulls.advice.is_available):
+    register = service.reads.peek(name)
+    if not (branches and register and service.pulls.advice.is_available):
         return ""
 
     refused = {ref for ref, _ in outcome.rejections}
     is_committed = outcome.kind is OutcomeKind.COMMITTED
     written = [each for each in branches if is_committed and each.ref not in refused]
     lines: list[str] = []
-    with suppress(NodeError, TimeoutError):
-        async with asyncio.timeout(WAIT_S):
-            register = await service.reads.read(name, Consistency.LOCAL)
-            for each in branches:
-                if each.ref in refused and each.old != ZERO_OID:
+    for each in branches:
+        if each.ref in refused and each.old != ZERO_OID:
+            with suppress(NodeError, TimeoutError):
+                async with asyncio.timeout(WAIT_S):
                     lines += await _instead(service, register, by, each)
-        lines += await _links(service, register, written, site_url)
+    lines += await _links(service, register, written, site_url)
     return "\n".join(lines)
 
 

@@ -110,6 +110,12 @@ class Reads:
             name, consistency, lambda: self._check_exists(name, consistency, client)
         )
 
+    def peek(self, name: RepositoryName) -> Register | None:
+        """Returns the applied value if the repository is open on this node, without waiting.
+        It is for advice, which may be outdated."""
+        replica = self._replicas.peek(name.key)
+        return replica.applied_register if replica else None
+
     def has_majority(self, repository: RepoId) -> bool:
         """Whether a majority of the voters is reachable, as far as this node knows. Reads and
         writes give up by themselves if it is silent, so those that still hold a slot are only
