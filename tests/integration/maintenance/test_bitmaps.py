@@ -3,6 +3,7 @@ Runs on a full node with real git."""
 
 import asyncio
 import os
+import subprocess
 import time
 from pathlib import Path
 
@@ -49,6 +50,18 @@ async def test_a_bitmap_is_built_and_rebuilt_as_the_repository_grows(tmp_path: P
             "bitmap made"
         ] * 3
         assert not [line for line in logs if line["log_level"] in ("warning", "error")]
+
+
+async def test_a_bitmap_leaves_out_the_records_of_pull_requests(tmp_path, monkeypatch):
+    records = "refs/heads/records"  # no client may push to the real ones
+    monkeypatch.setattr(repacker, "PULLS_PREFIX", records)
+    async with one_repository((A,), disks=tmp_path, **LARGE) as cluster:
+        await push(cluster, A, records, None, history(1, b"record"))
+        await grown(cluster, None, 300)
+        folder = await covered(cluster, 2)
+        command = ["git", "-C", folder, "rev-list", "--test-bitmap", records]
+        tested = await asyncio.to_thread(subprocess.run, command, capture_output=True, check=False)
+        assert tested.returncode
 
 
 async def test_the_regular_index_rewrite_keeps_the_bitmap(tmp_path: Path) -> None:

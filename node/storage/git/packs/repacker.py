@@ -21,6 +21,7 @@ from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
 from node.ports.packing import NextPiece, Reach
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.storage.files import fsync
@@ -216,7 +217,10 @@ class DiskRepacker:
             packs = register.needs(0).packs
             # Verify the pack indexes first: the bitmap would inherit a damaged index's errors.
             _bases(folder, packs)
-            tips = {ref.oid for ref in register.refs.resident.values()}
+            # No clone has the records of pull requests. With their thousands of root commits,
+            # git would need minutes.
+            refs = register.refs.resident
+            tips = {ref.oid for name, ref in refs.items() if not name.startswith(PULLS_PREFIX)}
             files = make_bitmap(scratch, folder, packs, tips)
             self._repositories.indexes.adopt_index(register.name, files, packs)
 
