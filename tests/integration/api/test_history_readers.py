@@ -368,6 +368,8 @@ async def test_at_each_step_of_the_decay_of_an_archive(staged, seed, monkeypatch
                 assert await read(A) in (healthy[name], INCOMPLETE), name
             if damaged == [A]:
                 await until(path.exists, timeout_s=60)
+                # Until a sweep removes it, this copy could make up for the next damage.
+                path.with_suffix(".damaged").unlink()
         assert await scene.audit(A) == INCOMPLETE
         assert scene.audited.present == present
         assert scene.audited.lines == readable
