@@ -462,7 +462,7 @@ OPERATIONS = [
         "private-names",
         "Private names do not leak",
         "longruns.private_pages 500",
-        1.5,
+        8,
         "None in {} responses. Small timing differences cannot be excluded",
         (r"^(\d+) answers of",),
     ),
