@@ -924,6 +924,210 @@ class Housekeeping:
         )
 
 
+class ReadServices:
+    """The services of ``node/service/read`` that only the API calls."""
+
+    def __init__(
+        self, base: Base, replication: Replication, repairs: Repairs, git: GitServices
+    ) -> None:
+        env, storage, cluster, _ = base.parts
+        replicas = replication.replicas
+        self.fetches = FetchService(storage.store, replicas, repairs.read_repair, git.fetches)
+        self.bundles = BundleCache(
+            env, storage.store, cluster.nodes, replicas, git.contents, repairs.read_repair
+        )
+        self.inspector = Inspector(env.config, storage, cluster, replicas, git.reads)
+
+
+class WriteServices:
+    """The services that take clients' pushes, merges and locks, and report their outcomes."""
+
+    def __init__(
+        self, base: Base, replication: Replication, git: GitServices, access: Access
+    ) -> None:
+        env, storage, cluster, _ = base.parts
+        self.locks = LockService(env, git.reads, git.writes, access, git.contents)
+        self.pushes = ClientPushes(
+            journal=storage.journal,
+            catalog=cluster.catalog,
+            access=access,
+            protector=git.protector,
+            pushes=git.pushes,
+            reads=git.reads,
+            writes=git.writes,
+        )
+        self.pulls = pull_service(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            replicas=replication.replicas,
+            tasks=base.tasks,
+            history=replication.history,
+            old_records=replication.old_records,
+            reads=git.reads,
+            metadata=git.metadata,
+            pushes=self.pushes,
+            access=access,
+            quotas=git.quotas,
+        )
+        self.outcomes = Outcomes(
+            env=env,
+            journal=storage.journal,
+            cluster=cluster,
+            replicas=replication.replicas,
+            records=replication.records,
+            access=access,
+            limiter=git.reads.limiter,
+        )
+
+
+class RepositoryServices:
+    """The services of ``node/service/repositories`` that only the API calls."""
+
+    def __init__(
+        self,
+        base: Base,
+        replication: Replication,
+        git: GitServices,
+        admin: Administration,
+        housekeeping: Housekeeping,
+        access: Access,
+    ) -> None:
+        env, storage, cluster, activity = base.parts
+        names = admin.names
+        self.owners = OwnerRenames(
+            env, cluster.catalog, storage.journal.levels, access, admin.writer, names.transitions
+        )
+        self.forks = Forks(
+            env=env,
+            storage=storage,
+            catalog=cluster.catalog,
+            replicas=replication.replicas,
+            distributor=replication.distributor,
+            reads=git.reads,
+            writes=git.writes,
+            access=access,
+            names=names,
+            quotas=git.quotas,
+        )
+        self.sweeps = Sweeps(
+            env=env,
+            storage=storage,
+            peers=cluster.peers,
+            reads=git.reads,
+            writes=git.writes,
+            contents=git.contents,
+            replacing=housekeeping.replacing,
+        )
+        self.snapshots = NodeSnapshots(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=activity.transfers,
+            replicas=replication.replicas,
+            reads=git.reads,
+            writes=git.writes,
+        )
+
+
+class AdminServices:
+    """The services that only the API calls to manage accounts, hooks and restores."""
+
+    def __init__(
+        self,
+        base: Base,
+        replication: Replication,
+        placement: Placement,
+        git: GitServices,
+        admin: Administration,
+        locks: LockService,
+    ) -> None:
+        env, storage, cluster, _ = base.parts
+        levels = storage.journal.levels
+        access = placement.access
+        edits = admin.edits
+        self.hooks = HookService(env.clock, levels, access, edits, placement.hooks)
+        self.mirrors = MirrorService(cluster, levels, access, self.hooks, placement.hooks)
+        self.sign_ins = SignIns(env.config, levels, access, edits, git.directory, admin.writer)
+        self.restorations = Restorations(env, storage, access, admin.writer)
+        self.access_log = AccessLogReader(replication.history, replication.old_records, git.reads)
+        self.offboarding = Offboarding(
+            config=env.config,
+            journal=storage.journal,
+            cluster=cluster,
+            access=access,
+            edits=edits,
+            writer=admin.writer,
+            directory=git.directory,
+            locks=locks,
+            cleanup=admin.cleanup,
+        )
+
+
+class ClusterServices:
+    """The services that only the API calls to route requests, and to show and change the nodes."""
+
+    def __init__(
+        self,
+        base: Base,
+        replication: Replication,
+        health: Health,
+        git: GitServices,
+        admin: Administration,
+        housekeeping: Housekeeping,
+        access: Access,
+    ) -> None:
+        env, storage, cluster, activity = base.parts
+        replicas = replication.replicas
+        transfers = activity.transfers
+        self.routing = NodeRouting(
+            env=env,
+            fence=storage.fence,
+            cluster=cluster,
+            transfers=transfers,
+            replicas=replicas,
+            writes=git.writes.limiter,
+            disk=base.disk,
+            degradation=health.degradation,
+        )
+        self.overview = NodeOverview(
+            env=env,
+            journal=storage.journal,
+            cluster=cluster,
+            activity=activity,
+            replicas=replicas,
+            records=replication.records,
+            disk=base.disk,
+            usage=housekeeping.usage,
+        )
+        self.nodes = NodeService(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=transfers,
+            writer=admin.writer,
+            keeper=admin.node_list,
+            disk=base.disk,
+            readiness=health.readiness,
+            probe=admin.probe,
+        )
+        self.outposts = OutpostService(
+            env.entropy, cluster, access, admin.writer, admin.names.transitions, admin.outposts
+        )
+        self.recovery = RecoveryService(
+            env=env,
+            storage=storage,
+            cluster=cluster,
+            transfers=transfers,
+            replicas=replicas,
+            access=access,
+            reads=git.reads,
+            writes=git.writes,
+            writer=admin.writer,
+            carrier=admin.carrier,
+        )
+
+
 def _client_service(
     base: Base,
     replication: Replication,
@@ -935,180 +1139,58 @@ def _client_service(
     housekeeping: Housekeeping,
     backup_runner: BackupRunner | None,
 ) -> Service:
-    """Builds the services that only the API calls, and lists them with those of lower layers."""
-    env, storage, cluster, activity = base.parts
-    journal = storage.journal
-    disk = base.disk
-    transfers = activity.transfers
+    """Lists everything that the API calls."""
+    env, storage, _, _ = base.parts
     access = placement.access
-    replicas = replication.replicas
-    records = replication.records
-    distributor = replication.distributor
-    reads = git.reads
-    writes = git.writes
-    contents = git.contents
-    quotas = git.quotas
-    writer = admin.writer
-    edits = admin.edits
-    names = admin.names
-    locks = LockService(env, reads, writes, access, contents)
-    hooks = HookService(env.clock, journal.levels, access, edits, placement.hooks)
-    pushes = ClientPushes(
-        journal=journal,
-        catalog=cluster.catalog,
-        access=access,
-        protector=git.protector,
-        pushes=git.pushes,
-        reads=reads,
-        writes=writes,
-    )
+    reading = ReadServices(base, replication, repairs, git)
+    writing = WriteServices(base, replication, git, access)
+    repositories = RepositoryServices(base, replication, git, admin, housekeeping, access)
+    managing = AdminServices(base, replication, placement, git, admin, writing.locks)
+    cluster = ClusterServices(base, replication, health, git, admin, housekeeping, access)
     return Service(
         status=health.status,
         links=health.links,
         access=access,
         expiries=placement.expiries,
         last_uses=placement.last_uses,
-        routing=NodeRouting(
-            env=env,
-            fence=storage.fence,
-            cluster=cluster,
-            transfers=transfers,
-            replicas=replicas,
-            writes=writes.limiter,
-            disk=disk,
-            degradation=health.degradation,
-        ),
-        reads=reads,
-        fetches=FetchService(storage.store, replicas, repairs.read_repair, git.fetches),
-        bundles=BundleCache(
-            env, storage.store, cluster.nodes, replicas, contents, repairs.read_repair
-        ),
-        contents=contents,
+        reads=git.reads,
+        contents=git.contents,
         directory=git.directory,
-        sign_ins=SignIns(env.config, journal.levels, access, edits, git.directory, writer),
-        inspector=Inspector(env.config, storage, cluster, replicas, reads),
-        writes=writes,
-        pushes=pushes,
-        pulls=pull_service(
-            env=env,
-            storage=storage,
-            cluster=cluster,
-            replicas=replicas,
-            tasks=base.tasks,
-            history=replication.history,
-            old_records=replication.old_records,
-            reads=reads,
-            metadata=git.metadata,
-            pushes=pushes,
-            access=access,
-            quotas=git.quotas,
-        ),
-        outcomes=Outcomes(
-            env=env,
-            journal=journal,
-            cluster=cluster,
-            replicas=replicas,
-            records=records,
-            access=access,
-            limiter=reads.limiter,
-        ),
-        quotas=quotas,
+        fetches=reading.fetches,
+        bundles=reading.bundles,
+        inspector=reading.inspector,
+        writes=git.writes,
+        quotas=git.quotas,
+        metadata=git.metadata,
+        pushes=writing.pushes,
+        pulls=writing.pulls,
+        outcomes=writing.outcomes,
+        locks=writing.locks,
         files=git.lfs,
         bucket=git.bucket,
-        restorations=Restorations(env, storage, access, writer),
-        archive_repair=housekeeping.archive_repair,
-        missing_files=MissingFiles(storage, contents, access),
+        missing_files=MissingFiles(storage, git.contents, access),
         archives=LargeFileArchives(access, git.lfs),
-        metadata=git.metadata,
-        locks=locks,
-        names=names,
-        owners=OwnerRenames(
-            env, cluster.catalog, journal.levels, access, writer, names.transitions
-        ),
-        forks=Forks(
-            env=env,
-            storage=storage,
-            catalog=cluster.catalog,
-            replicas=replicas,
-            distributor=distributor,
-            reads=reads,
-            writes=writes,
-            access=access,
-            names=names,
-            quotas=quotas,
-        ),
-        sweeps=Sweeps(
-            env=env,
-            storage=storage,
-            peers=cluster.peers,
-            reads=reads,
-            writes=writes,
-            contents=contents,
-            replacing=housekeeping.replacing,
-        ),
-        snapshots=NodeSnapshots(
-            env=env,
-            storage=storage,
-            cluster=cluster,
-            transfers=transfers,
-            replicas=replicas,
-            reads=reads,
-            writes=writes,
-        ),
-        edits=edits,
-        offboarding=Offboarding(
-            config=env.config,
-            journal=journal,
-            cluster=cluster,
-            access=access,
-            edits=edits,
-            writer=writer,
-            directory=git.directory,
-            locks=locks,
-            cleanup=admin.cleanup,
-        ),
-        access_log=AccessLogReader(replication.history, replication.old_records, reads),
-        hooks=hooks,
-        mirrors=MirrorService(cluster, journal.levels, access, hooks, placement.hooks),
+        names=admin.names,
+        owners=repositories.owners,
+        forks=repositories.forks,
+        sweeps=repositories.sweeps,
+        snapshots=repositories.snapshots,
+        edits=admin.edits,
+        sign_ins=managing.sign_ins,
+        offboarding=managing.offboarding,
+        access_log=managing.access_log,
+        hooks=managing.hooks,
+        mirrors=managing.mirrors,
+        restorations=managing.restorations,
+        archive_repair=housekeeping.archive_repair,
         backups=admin.backups,
         backup_trials=BackupTrials(env.config.me, backup_runner),
-        overview=NodeOverview(
-            env=env,
-            journal=journal,
-            cluster=cluster,
-            activity=activity,
-            replicas=replicas,
-            records=records,
-            disk=disk,
-            usage=housekeeping.usage,
-        ),
-        nodes=NodeService(
-            env=env,
-            storage=storage,
-            cluster=cluster,
-            transfers=transfers,
-            writer=writer,
-            keeper=admin.node_list,
-            disk=disk,
-            readiness=health.readiness,
-            probe=admin.probe,
-        ),
+        routing=cluster.routing,
+        overview=cluster.overview,
+        nodes=cluster.nodes,
+        outposts=cluster.outposts,
+        recovery=cluster.recovery,
         upgrade=replication.membership.upgrade,
-        outposts=OutpostService(
-            env.entropy, cluster, access, writer, names.transitions, admin.outposts
-        ),
-        recovery=RecoveryService(
-            env=env,
-            storage=storage,
-            cluster=cluster,
-            transfers=transfers,
-            replicas=replicas,
-            access=access,
-            reads=reads,
-            writes=writes,
-            writer=writer,
-            carrier=admin.carrier,
-        ),
     )
 
 
