@@ -1,5 +1,7 @@
 """Formats sizes in human-readable units."""
 
+from node.common.text.wording import counted
+
 
 def size_text(size_bytes: int) -> str:
     """Formats a size, for example as ``512 bytes`` or ``1.5 MiB``."""
@@ -18,3 +20,14 @@ def decimal_size(size_bytes: int) -> str:
 
 def megabytes(size_bytes: int) -> str:
     return f"{size_bytes / 1e6:.1f} MB"
+
+
+def short_size(count: float) -> str:
+    """Formats a size for a page, for example as ``512 bytes``, ``1.5 KB`` or ``15 KB``."""
+    if count < 1000:
+        return counted(int(count), "byte")
+    for unit in ("KB", "MB", "GB", "TB"):
+        count /= 1000
+        if count < 999.5 or unit == "TB":
+            break
+    return f"{count:.1f} {unit}" if count < 9.95 else f"{count:,.0f} {unit}"

@@ -17,6 +17,7 @@ from jinja2 import Environment, FileSystemLoader, StrictUndefined
 from markupsafe import Markup, escape
 
 from node.common.manual import REFERENCE
+from node.common.text.sizes import short_size
 from node.common.text.wording import counted, duration
 from node.workers.charsets import INVISIBLE, revealed, visible
 from node.workers.html.job import PageJob
@@ -52,7 +53,7 @@ def environment(*folders: Path) -> Environment:
         "with_manual_links": with_manual_links,
         "name": name,
         "when": when,
-        "size": size,
+        "size": short_size,
         "number": number,
         "counted": counted,
         "duration": duration,
@@ -141,16 +142,6 @@ def ago(at_s: int, now_s: float) -> str:
 def day(at: datetime, now: datetime) -> str:
     """Formats a date, omitting the year for dates in the current year."""
     return f"{at.day} {at:%B}" if at.year == now.year else f"{at.day} {at:%B %Y}"
-
-
-def size(count: float) -> str:
-    if count < 1000:
-        return counted(int(count), "byte")
-    for unit in ("KB", "MB", "GB", "TB"):
-        count /= 1000
-        if count < 999.5 or unit == "TB":
-            break
-    return f"{count:.1f} {unit}" if count < 9.95 else f"{count:,.0f} {unit}"
 
 
 def number(count: float) -> str:
