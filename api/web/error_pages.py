@@ -8,6 +8,7 @@ from api.request_log import log_entry_of
 from api.server.middleware import noted
 from api.web.page_request import NotFound, Page, PageRequest
 from node.access.rules import Ruling
+from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, BeingRepaired, Busy, RepositoryAbsent
 from node.workers.html.formatting import number
 
@@ -76,6 +77,8 @@ def explained(req: PageRequest, error: Exception) -> Trouble:
         case BeingRepaired():
             title = "Being repaired"
             message = "This replica is being repaired. Try another node."
+        case UpgradeRefused():
+            title = "Not available yet"
         case Busy():
             message = "This node is busy. Try again in a second."
         case _ if what.kind.slug == "internal-error":

@@ -242,6 +242,7 @@ async def test_below_their_level_the_pages_say_what_to_do(t, monkeypatch):
     for path in ("pulls", "pull/new/main", "pull/1", "pull/1/commits", "pull/1/edit"):
         page = await visit(t, "bob", f"/{WEB}/{path}")
         assert page.status == 409
+        assert "Not available yet A pull request needs" in page.words
         assert "gitquorum upgrade finalize" in page.words
 
 
