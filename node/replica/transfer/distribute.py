@@ -127,7 +127,10 @@ class Distributor:
             )
 
         size = sum(pack.size_bytes for pack in message.packs) / 1e6
-        progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers) or 'no peer'}")
+        if peers:
+            progress(f"gitquorum: staging {size:.1f} MB on {', '.join(peers)}")
+        else:
+            progress(f"gitquorum: storing {size:.1f} MB on {self._config.me} alone")
         skipped = set(suspected)
 
         async def stage_on(peer: NodeId) -> str:

@@ -55,8 +55,8 @@ def test_a_quiet_push_shows_the_outcome_but_no_progress(server: Server) -> None:
         (work / "noise").write_bytes(os.urandom(600_000))
         server.commit(work, name)
         said[name] = server.git("push", option, "origin", f"main:{name}", cwd=work).err
-    assert "remote: gitquorum: staging 0.6 MB on no peer" in said["loud"]
-    assert "staging" not in said["quiet"]
+    assert "remote: gitquorum: storing 0.6 MB on node-1 alone" in said["loud"]
+    assert "storing" not in said["quiet"]
     assert "committed on 1/1" in said["loud"]
     assert "committed on 1/1" in said["quiet"]
 
