@@ -12,10 +12,10 @@ from node.access.rules import client_of
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.pulls.edits import joined
 from node.replica.history import HistoryReader
+from node.service.pulls.copies import copied_by
 
 CHANGES_MAX = 65_536
 """How many changes one search reads."""
@@ -26,7 +26,7 @@ SEARCHES_MAX = 2048
 class Found(NamedTuple):
     pushers: tuple[str, ...]
     is_complete: bool
-    """False if the history ends first, because of a restore or the limit on the search."""
+    """False if the history ends first, because of a restore, a recovery or the search's limit."""
 
 
 class Pushers:
@@ -62,15 +62,15 @@ class Pushers:
         *,
         has_existed: bool,
     ) -> Found:
-        """A restore only puts back what others have pushed, so it is no pusher. But any cluster
-        admin can mark a push as a restore's, so the mark counts only on a branch's very first push.
-        ``has_existed`` says that this push is before ``versions``."""
+        """A restore or a recovery only puts back what others have pushed, so it is no pusher. But
+        any cluster admin can mark a push as a restore's, so the mark counts only on a branch's very
+        first push. ``has_existed`` says that this push is before ``versions``."""
         pushers: list[str] = []
         is_restored = False
         async with aclosing(self._history.backward(register, versions)) as entries:
             async for entry in entries:
                 for request, update in _moves(entry.change, ref):
-                    is_marked = (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX)
+                    is_marked = bool(copied_by(register, request))
                     is_restored = is_marked and update.old == ZERO_OID and not has_existed
                     if not update.deletes:
                         pushers.append(client_of(request.actor) or request.actor)

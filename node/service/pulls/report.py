@@ -18,17 +18,16 @@ from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct, structs
 
-from node.catalog.recovery_edits import may_succeed
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.period import Period, latest_ms
 from node.ports.errors import HistorySkipped
 from node.protocol.model.change import Change, ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
-from node.protocol.model.names import RESTORE_KEY_PREFIX, RESTORED_PUSH_KEY_PREFIX
 from node.protocol.model.register import Register
 from node.protocol.model.times import END_MS
 from node.pulls.records import Pull, branch_ref
 from node.replica.history import HistoryReader
+from node.service.pulls.copies import copied_by
 from node.service.pulls.rule_history import (
     CHANGES_MAX,
     Cover,
@@ -130,15 +129,15 @@ class ReviewReport:
         period = asked.period
         creation = await self._creation(register)
         created_ms = creation.at_ms if creation else -inf
-        copied_by = _copied_by(register, creation) if creation else ""
+        cause = copied_by(register, creation) if creation else ""
 
         rows = []
         # If the creation is lost, so that a restore cannot be ruled out, the gap gets a row.
         is_earlier = period.since_ms < created_ms
-        if is_earlier and (copied_by or period.since_ms > -inf or period.until_ms <= created_ms):
+        if is_earlier and (cause or period.since_ms > -inf or period.until_ms <= created_ms):
             detail = "the repository was created later"
-            if copied_by:
-                detail = f"a {copied_by} has kept only the merges, and not the pushes or the rules"
+            if cause:
+                detail = f"a {cause} has kept only the merges, and not the pushes or the rules"
             until_ms = min(created_ms, period.until_ms)
             rows.append(Row(Finding.UNKNOWN, period.since_ms, until_ms, detail=detail))
 
@@ -149,7 +148,7 @@ class ReviewReport:
                 rows.append(Row(finding, span.since_ms, span.until_ms, by=span.by, detail=detail))
 
         versions = await versions_of(self._history, register, period)
-        number = 0 if copied_by and is_earlier else None
+        number = 0 if cause and is_earlier else None
         return Page(rows, Cursor(versions.start, versions.stop - 1, number=number))
 
     async def _creation(self, register: Register) -> Request | None:
@@ -248,8 +247,8 @@ class ReviewReport:
 
     async def _move(self, asked: Question, request: Request, update: RefUpdate) -> Row:
         row = Row(Finding.PUSHED, request.at_ms, old=update.old, new=update.new, by=request.actor)
-        if copied_by := _copied_by(asked.register, request):
-            return replace(row, finding=Finding.UNKNOWN, detail=f"a {copied_by} has put it back")
+        if cause := copied_by(asked.register, request):
+            return replace(row, finding=Finding.UNKNOWN, detail=f"a {cause} has put it back")
 
         # Only a merge moves a branch while it takes a request from the open to the closed ones.
         closed = [each.ref for each in request.updates if each.ref in CLOSED_REFS]
@@ -297,13 +296,3 @@ def _merge(pull: Pull) -> Row:
         by=evidence.merged_by,
         pull=pull,
     )
-
-
-def _copied_by(register: Register, request: Request) -> str:
-    """Returns "restore" or "recovery" if the request is a part of one, or else an empty string."""
-    key = request.key or ""
-    prefix = RESTORED_PUSH_KEY_PREFIX if request.updates else RESTORE_KEY_PREFIX
-    if key.startswith(prefix):
-        return "restore"
-    is_recovery = request.parent and may_succeed(register.repository, request.parent)
-    return "recovery" if is_recovery else ""

@@ -120,7 +120,9 @@ async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
         async with forwarding_site(tmp_path, node_ids(5)) as here:
             token = (await here.account("root", admin=True)).token
             shell = OperatorTerminal(here, A, token, capsys)
-            await reviewed(here, shell, object_format)
+            t = await reviewed(here, shell, object_format)
+            tokens = t.tokens
+            await t.write("two", "late", "1\n")
             outsider, (*dead, survivor) = await here.places(WEB)
             shell = OperatorTerminal(here, outsider, token, capsys)
             texts = await said(shell)
@@ -136,6 +138,16 @@ async def test_requests_survive_a_recovery_and_the_move_to_other_nodes(
             assert outsider in voters["voters"], "it reads the copy that has moved to it"
             assert await said(shell) == texts
             check_kept_evidence(rows, await proof(shell), "recovery")
+
+            t = Team(here, {})
+            t.ada = t.bob = Api(here, outsider, tokens["bob"])
+            t.carol = Api(here, outsider, tokens["carol"])
+            await t.review(2)
+            assert "not known whether carol has pushed" in await t.refusal(2)
+            await t.write("two", "later", "1\n")
+            await t.land(2)
+            (merge,) = (row for row in await proof(shell) if row["request"] == 2)
+            assert merge["pushers"] == ["bob"]
 
 
 @in_both_hashes
