@@ -3,6 +3,7 @@
 The file has the request as GitHub's API shows it, and three more fields: ``reviews``,
 ``conversation`` and ``line_comments``. It is replaced as a whole, so a deleted comment goes with
 the next run. A request that the cluster no longer shows is kept, because it may be the last copy.
+If the cluster gives its number to another request, as after a rollback, the file gets another name.
 """
 
 import json
@@ -43,6 +44,7 @@ def save_pulls(
     # The newest come first, so a new request can only make a page repeat an entry.
     for listed in source.items("pulls", "&state=all", may_be_absent=True):
         path = folder / f"{listed['number']:d}.json"
+        _keep_if_other(path, listed)
         if not _is_current(path, listed):
             folder.mkdir(exist_ok=True)
             write_text(path, json.dumps(source.whole(listed), indent=2, ensure_ascii=False) + "\n")
@@ -87,6 +89,16 @@ class _Source:
 
     def _exists(self) -> bool:
         return get(self._url, path_of(self._repository), local=self._local).ok
+
+
+def _keep_if_other(path: Path, listed: Json) -> None:
+    """Renames the file if it has another request with the same number."""
+    try:
+        created_at = datetime.fromisoformat(json.loads(path.read_bytes())["created_at"])
+    except (FileNotFoundError, ValueError, KeyError, TypeError):
+        return
+    if created_at != datetime.fromisoformat(listed["created_at"]):
+        path.replace(path.with_stem(f"{path.stem}-{created_at:%Y%m%dT%H%M%SZ}"))
 
 
 def _is_current(path: Path, listed: Json) -> bool:

@@ -215,6 +215,24 @@ async def test_an_export_has_requests_as_json_and_forks_and_clones_have_none(tmp
         assert not any(ref.startswith(PULLS_PREFIX) for ref in fork.refs)
 
 
+async def test_an_export_keeps_a_request_whose_number_is_used_again(tmp_path, capsys):
+    async with site(tmp_path) as here, terminal(here, capsys) as shell:
+        await reviewed(here, shell)
+        mirror = tmp_path / "web.git"
+        await shell.run(f"repo export {WEB} {mirror}")
+        path = mirror / "pulls" / "2.json"
+        lost = json.loads(path.read_text()) | {
+            "title": "Lost",
+            "created_at": "2001-02-03T04:05:06Z",
+        }
+        path.write_text(json.dumps(lost))
+
+        kept = path.with_name("2-20010203T040506Z.json")
+        assert str(kept) in (await shell.run(f"repo export {WEB} {mirror}")).out
+        assert json.loads(kept.read_text()) == lost
+        assert json.loads(path.read_text())["title"] == "Add two"
+
+
 async def test_an_outpost_gets_the_branches_but_not_the_requests(tmp_path):
     async with world(tmp_path) as w:
         await propose(w.site, w.tokens["ada"])
