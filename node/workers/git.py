@@ -23,11 +23,13 @@ from tempfile import TemporaryFile
 from typing import IO, Any, TypeVar
 
 from node.common.commit_graph import is_sound
+from node.common.recorder import RECORDER
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.budget import Budget
 from node.workers.charsets import decode, text_of, visible
 from node.workers.identities import identity_in
 from node.workers.jobs import BEYOND_GIT, Job, Limits
+from node.workers.revisions import FULL_ID
 
 OUTPUT_BYTES_MAX = 8 * 1024**2
 GREP_BYTES_MAX = 2 * 1024**2
@@ -258,7 +260,7 @@ class Git:
         """Looks up an object by id. A commit has the mode ``SUBMODULE``, as in a tree.
         Raises ``Absent``."""
         found = []
-        if oid:
+        if oid and not self.abbreviates_record(oid):
             output = self.output("cat-file", "--batch-check", stdin=f"{oid}^{{}}\n".encode())
             found = output.decode().split()
         if len(found) != 3:
@@ -270,6 +272,17 @@ class Git:
         peeled, kind, size = found
         mode = {"commit": SUBMODULE, "tree": FOLDER}.get(kind, "100644")
         return Entry(mode, peeled, int(size), "")
+
+    def abbreviates_record(self, oid: str) -> bool:
+        """Whether this is an abbreviated id of a commit behind a metadata ref, which must then be
+        treated exactly like an absent object. Such commits are so many that one could be guessed,
+        and it may hold a deleted comment, or a pull request of a fork's private parent."""
+        if not oid or FULL_ID.fullmatch(oid):
+            return False
+        with self.reader() as reader:
+            (content,) = reader.contents(f"{oid}^{{commit}}")
+        headers = (content or b"").partition(b"\n\n")[0]
+        return f"\ncommitter {RECORDER} ".encode() in headers
 
     def commit_id(self, oid: str, word: str) -> str:
         """Raises ``Absent``."""

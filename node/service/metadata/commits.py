@@ -14,6 +14,7 @@ from typing import Any
 from dulwich.object_format import get_object_format
 from dulwich.pack import UnpackedObject, write_pack_data, write_pack_index_v2
 
+from node.common.recorder import RECORDER
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
@@ -88,7 +89,7 @@ class PackBuilder:
 
     def __init__(self, object_format: ObjectFormat, now_ms: int) -> None:
         self._format = object_format
-        self._person = f"gitquorum <> {now_ms // 1000} +0000"
+        self._person = f"{RECORDER} {now_ms // 1000} +0000"
         self._created: dict[Oid, _Objects] = {}
 
     def commit(

@@ -35,6 +35,8 @@ _counts = BoundedDict[tuple[object, ...], int | None](256)
 def navigate(git: Git, call: Call) -> CallResult:
     """Applies the suffix in ``call.path``, such as ``~2``, to a revision.
     The node has checked the suffix."""
+    if git.abbreviates_record(call.oid):
+        return CallResult(oid="")
     output = git.output("cat-file", "--batch-check", stdin=f"{call.oid}{call.path}\n".encode())
     found = output.decode().split()
     return CallResult(oid=found[0] if len(found) == 3 else "")

@@ -55,7 +55,7 @@ def parse(git: Git, oids: Sequence[str]) -> list[Parsed]:
 
 def types_of(git: Git, oids: Iterable[str]) -> dict[str, str]:
     """Returns the type of each object by its full id. Absent objects are left out."""
-    lines = [f"{oid}\n" for oid in set(oids) if oid]
+    lines = [f"{oid}\n" for oid in set(oids) if oid and not git.abbreviates_record(oid)]
     found = {}
     for at in range(0, len(lines), BATCH):
         output = git.output(

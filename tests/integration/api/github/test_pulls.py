@@ -6,7 +6,7 @@ import pytest
 
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
-from node.protocol.model.metadata_refs import PULLS_PREFIX
+from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.pulls import edits
 from node.service.pulls import pushers, requests
@@ -321,3 +321,27 @@ async def test_requests_that_are_merged_at_once_through_three_nodes_all_land_onc
         compared = await t.rita.get(f"compare/{root}...main")
         assert {each["sha"] for each in compared["commits"]} == landed
         assert len(compared["files"]) == 6
+
+
+async def test_an_abbreviated_id_does_not_tell_a_hidden_record_from_an_absent_commit(tmp_path):
+    async with team(tmp_path) as t:
+        await t.propose("topic")
+        refs = (await register_of(t)).refs
+        record = next(ref.oid for name, ref in refs.items() if name.startswith(OPEN_PULLS_PREFIX))
+
+        statuses = {
+            "commits/{}": 422,
+            "commits/{}~1": 422,
+            "commits/{}/status": 404,
+            "commits?sha={}": 404,
+            "compare/main...{}": 404,
+            "git/commits/{}": 404,
+            "git/trees/{}": 404,
+        }
+        for path, status in statuses.items():
+            absent = await t.rita("GET", path.format("1234567"), status=status)
+            hidden = await t.rita("GET", path.format(record[:7]), status=status)
+            assert hidden.json["message"].replace(record[:7], "1234567") == absent.json["message"]
+
+        tip = await t.tip("topic")
+        assert (await t.rita.get(f"commits/{tip[:7]}"))["sha"] == tip
