@@ -65,14 +65,15 @@ async def index(req: ApiRequest) -> Response:
         "direction", *(("desc", "asc") if sort == "created" else ("asc", "desc"))
     )
     head = _branch_in(req, req.query("head"))
-    if head is None:
+    # An owner without a branch, as from an unset variable, must not select every request.
+    if head is None or (req.query("head") and not head):
         return req.answer([])
     wanted = Selection(
         state=cast(
             "Literal['open', 'closed', 'all']", req.choice("state", "open", "closed", "all")
         ),
         head=head,
-        base=req.query("base"),
+        base=req.query("base").removeprefix("refs/heads/") or req.query("base"),
         by_update=sort == "updated",
         ascending=direction == "asc",
     )
@@ -85,7 +86,10 @@ async def commit_or_its_requests(req: ApiRequest) -> Response:
     path = req.parts["rev"]
     if not path.endswith("/pulls") or (await req.revision(path)).oid:
         return await show_commit(req)
-    named = await req.revision(path.removesuffix("/pulls"))
+    word = path.removesuffix("/pulls")
+    if not word:  # an unset variable must not mean the default branch
+        return req.answer([])
+    named = await req.revision(word)
     found = await req.run("navigate", named, "^{commit}") if named.oid else named
     return await _listed(req, Selection("all", commit=found.oid)) if found.oid else req.answer([])
 

@@ -345,3 +345,12 @@ async def test_an_abbreviated_id_does_not_tell_a_hidden_record_from_an_absent_co
 
         tip = await t.tip("topic")
         assert (await t.rita.get(f"commits/{tip[:7]}"))["sha"] == tip
+
+
+async def test_an_empty_variable_selects_no_request(tmp_path):
+    async with team(tmp_path) as t:
+        await t.land(await t.propose("landed"))
+        await t.propose("topic")
+        for path in ("pulls?head=acme:", "pulls?head=refs/heads/", "commits//pulls"):
+            assert await t.rita.get(path) == [], path
+        assert len(await t.rita.get("pulls?head=acme:topic&base=refs/heads/main")) == 1
