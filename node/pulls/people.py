@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable
 
+from node.access.actors import Actor
 from node.access.protect import lists_client
 from node.access.rules import CLUSTER, Right, Who, client_of, right_of
 from node.access.state import AccessState
@@ -19,7 +20,16 @@ def is_account(access: AccessState, who: Who) -> bool:
 
 
 def is_among(access: AccessState, login: str, logins: Iterable[str]) -> bool:
-    return present(access, login) in {present(access, each) for each in logins}
+    return identity(access, login) in {identity(access, each) for each in logins}
+
+
+def identity(access: AccessState, login: str) -> str:
+    """Returns a key for comparisons, which no rename changes. A repository's token also keeps it
+    when it is rotated."""
+    actor = Actor.parse(login)
+    if actor.is_repository_token:
+        return f"{access.lists.id_of(actor.holder)}/{actor.present_label}"
+    return present(access, login)
 
 
 def present(access: AccessState, login: str) -> str:

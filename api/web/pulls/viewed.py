@@ -27,6 +27,7 @@ class Viewer:
         repository = req.register.repository
         self.present = cache(partial(people.present, state))
         """Returns the present name of a stored login."""
+        self._identity = cache(partial(people.identity, state))
         self.login = self.present(people.login_of(req.who)) if req.signed_in else ""
         self.is_archived = state.repository(repository).archived
         can_change = req.is_open or (req.who.may >= Right.WRITE and not self.is_archived)
@@ -39,7 +40,7 @@ class Viewer:
         self.is_admin = may(Right.ADMIN)
 
     def wrote(self, author: str) -> bool:
-        return self.present(author) == self.login
+        return self._identity(author) == self._identity(self.login)
 
 
 @dataclass(frozen=True, slots=True)

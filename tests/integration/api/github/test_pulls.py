@@ -9,11 +9,12 @@ from node.protocol.levels import HIGHEST
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.pulls import edits
+from node.service.admin.access_edits import TokenRequest
 from node.service.pulls import pushers, requests
 from node.service.read.reads import Consistency
-from tests.support.github import WEB
+from tests.support.github import WEB, Api
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import A, B, C
+from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.pulls import team, text
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
@@ -354,3 +355,25 @@ async def test_an_empty_variable_selects_no_request(tmp_path):
         for path in ("pulls?head=acme:", "pulls?head=refs/heads/", "commits//pulls"):
             assert await t.rita.get(path) == [], path
         assert len(await t.rita.get("pulls?head=acme:topic&base=refs/heads/main")) == 1
+
+
+async def test_a_token_can_change_its_comment_after_its_repository_is_renamed(tmp_path):
+    async with team(tmp_path) as t:
+        service = t.site.service
+        await t.propose("topic")
+        await t.site.create("acme/other")
+        await t.site.edit({WEB: {"public": True}})
+
+        async def token_of(repository):
+            wanted = TokenRequest(repository, "ci", "write", None, False)
+            return Api(t.site, token=(await service.edits.create_token(OPERATOR, wanted)).secret)
+
+        own = await token_of(WEB)
+        namesake = await token_of("acme/other")
+        comment = (await own("POST", "issues/1/comments", {"body": "Building"}, 201)).json["id"]
+        names = RepositoryName.parse(WEB), RepositoryName.parse("acme/site")
+        await service.names.rename(*names, by=OPERATOR)
+
+        path = f"/api/v3/repos/acme/site/issues/comments/{comment}"
+        await own("PATCH", path, {"body": "Built"})
+        await namesake("PATCH", path, {"body": "Failed"}, 403)
