@@ -3,6 +3,7 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from markupsafe import Markup
@@ -10,17 +11,20 @@ from markupsafe import Markup
 from api.web import static
 from api.web.forms import UNSENT, SubmittedForm
 from api.web.page_request import Page, PageRequest
+from api.web.pull_commits import WorkerCommits
 from api.web.pulls import diff_view
 from api.web.pulls.diff_view import DiffView, diff_in
 from api.web.pulls.drafts import Draft, begun_at, drafts_in
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import Viewed, pull_page, viewed
+from node.ports.errors import Busy, EditRefused
 from node.pulls.commits import Diff
 from node.pulls.records import Review, Side
 from node.workers.pulls.jobs import Changes, PullResult, ShownFile
 
 _GONE = "garbage collection has removed the commits of this request"
 _UNRELATED = "the branches have no history in common"
+_OTHER_FORKS = "what the other merge bases change in the result, until the branch is updated"
 
 
 @dataclass(slots=True)
@@ -101,6 +105,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if begun:
         drafts.setdefault(begun.name, begun)
 
+    has_other_forks = shown.diff == present and await _has_several_forks(req, view)
     printed = {"body", *drafts}
     if view.viewer.may_comment:
         printed |= {thread.field for thread in threads}
@@ -130,7 +135,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             begun=begun.name if begun else "",
             orphans=orphans,
             unreviewed=_earlier_review(view, shown.diff),
-            omissions=_omissions(view, shown, changes, layout),
+            omissions=_omissions(view, shown, changes, layout, has_other_forks),
             script=req.root + static.address("review.js"),
         )
 
@@ -143,6 +148,16 @@ async def _threads(req: PageRequest, view: Viewed, shown: DiffView) -> list[Thre
     return await threads_of(req, view, comments, shown.diff)
 
 
+async def _has_several_forks(req: PageRequest, view: Viewed) -> bool:
+    """After merges in both directions, no single diff shows what a merge will change."""
+    pull = view.pull
+    if req.service.pulls.reader.has_branches(req.register, pull):
+        with suppress(Busy, EditRefused):
+            compared = await WorkerCommits(req).compare(req.register, pull.base_oid, pull.head_oid)
+            return len(compared.forks) > 1
+    return False
+
+
 def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
     """Returns the viewer's latest review, if that was of another diff."""
     own = [each for each in view.pull.reviews if view.viewer.wrote(each.author)]
@@ -150,12 +165,14 @@ def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
 
 
 def _omissions(
-    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout
+    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout, has_other_forks: bool
 ) -> list[tuple[str, Sequence[str]]]:
     """Lists what a verdict covers although this page does not show it, with the files' paths."""
     if changes is None:
         return [("the whole diff", ())]
     omissions: list[tuple[str, Sequence[str]]] = []
+    if has_other_forks:
+        omissions.append((_OTHER_FORKS, ()))
     if shown.since and not changes.obstacle:
         author = view.viewer.present(shown.since.author)
         is_own = view.viewer.wrote(shown.since.author)

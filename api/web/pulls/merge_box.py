@@ -51,6 +51,8 @@ class Box:
     is_exempt: bool = False
     can_update: bool = False
     """Whether the base has new commits that merge cleanly."""
+    has_several_forks: bool = False
+    """If so, the diff may not be the result, and an approval then counts only after an update."""
     must_fast_forward: bool = False
     commands: str = ""
     """The commands with which a conflict is resolved."""
@@ -93,6 +95,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         unmet=judgment.unmet,
         is_exempt=judgment.is_exempt,
         can_update=merges and case.base not in forks and case.head not in forks,
+        has_several_forks=len(forks) > 1,
         must_fast_forward=bool(reader.required_statuses(req.register, req.who, plain_rules)),
         commands=_conflict_commands(pull) if has_conflict else "",
     )

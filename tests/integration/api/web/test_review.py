@@ -223,3 +223,17 @@ async def test_the_page_says_that_a_reviewed_commit_is_gone(tmp_path):
         page = await (await files_of(t)).press(SINCE)
         assert "The commit that was reviewed is gone. This is the whole diff." in page.words
         assert "Outdated line 3 line 4 line 5 five carol" in page.words
+
+
+async def test_a_diff_against_one_of_several_merge_bases_says_so_until_an_update(t):
+    ours = await propose(t, {"ours": "1\n"})
+    theirs = await t.site.commit(WEB, {"theirs": "1\n"})
+    await t.bob("POST", "merges", {"base": "main", "head": ours})
+    await t.bob("POST", "merges", {"base": "topic", "head": theirs})
+    await t.write("topic", "more", "1\n")
+    assert "other merge bases" in (await files_of(t)).words
+
+    page = await visit(t, "bob", f"/{WEB}/pull/1")
+    assert "several merge bases" in page.words
+    await page.press("Update branch")
+    assert "other merge bases" not in (await files_of(t)).words
