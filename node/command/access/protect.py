@@ -274,6 +274,8 @@ def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patc
     needing_statuses = patch.keys() & _NO_STATUSES.keys()
     if "approvals" in rule or (present or {}).get("strict"):
         needing_statuses -= {"strict"}
+    if rule.get("strict") or (present or {}).get("bypass"):
+        needing_statuses -= {"bypass"}
     if needing_statuses and "statuses" not in rule:
         raise CommandError(
             f"the rule for {refs} requires no status: add --status CONTEXT", Exit.USAGE

@@ -362,7 +362,14 @@ async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, cap
 
         kept = (2, ("qa",), ("bob",))
         assert (await after("--approvals 2 --approver qa --skip-review bob --strict"))[0] == kept
-        for options in ("--status ci --bypass ada", "--no-bypass", "--no-status", "--push admin"):
+        for options in (
+            "--bypass ada",
+            "--no-bypass",
+            "--status ci --bypass ada",
+            "--no-bypass",
+            "--no-status",
+            "--push admin",
+        ):
             assert (await after(options))[0] == kept
         page = await here.account("ada")
         form = {"do": "protect", "pattern": "main", "statuses": "ci", "sure": "yes"}
