@@ -42,7 +42,7 @@ WRITE_S = 60.0
 """This timeout is long because a cluster's first rename or similar write also builds the whole
 repository list."""
 ALSO_DELETED = (
-    "  its releases, commit statuses and locks",
+    "  its pull requests, releases, commit statuses and locks",
     "  its settings, grants, tokens, deploy keys, CI jobs and webhooks",
 )
 KINDS_OF_FILES = (
