@@ -78,11 +78,11 @@ def review_patch(
     return patch
 
 
-def check_level(url: str) -> None:
-    """A node of an earlier release would only report an unknown field.
-    Nodes show their level only to cluster admins."""
+def check_level(url: str, what: str) -> None:
+    """Refuses ``what`` below the level of pull requests, because a node of an earlier release would
+    only report an unknown field. Nodes show their level only to cluster admins."""
     level = get(url, "/health").body_as(Health).get("level")
-    if level and (refusal := Feature.PULL_REQUESTS.refusal("requiring pull requests", level)):
+    if level and (refusal := Feature.PULL_REQUESTS.refusal(what, level)):
         raise CommandError(refusal, Exit.USAGE)
 
 

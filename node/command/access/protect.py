@@ -175,7 +175,7 @@ def protect(
         )
     if pattern is not None:
         if approvals is not None:
-            check_level(url)
+            check_level(url, "requiring pull requests")
         _change(
             url, name, key, full_pattern(pattern), None if off else rule, output, confirm, add=add
         )

@@ -16,6 +16,7 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import parsed_name
 from node.client.rest import get, request
 from node.client.writes import settled, write
+from node.command.access.approvals import check_level
 from node.command.hooks.patterns import warn_of_unmatched
 from node.command.options import At, Confirm, NodeUrl, url_of
 from node.command.output import Output, table
@@ -99,6 +100,7 @@ def add(
         wish["refs"] = list(map(full_pattern, refs))
     chosen = _checked_events(events or [PUSH])
     if chosen != [PUSH]:
+        check_level(url, "a webhook for pull requests")
         wish["events"] = chosen
     try:
         made = settled(

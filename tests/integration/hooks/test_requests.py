@@ -364,7 +364,10 @@ async def test_the_command_and_the_form_choose_events(tmp_path, capsys, monkeypa
         with monkeypatch.context() as earlier:
             earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
             refused = await shell.run(f"{add} --events pull_request", code=2)
+            wish = {"name": "ci", "url": TARGET, "repos": ["*"], "events": ["pull_request"]}
+            assert "upgrade finalize" in (await shell.rest("POST", "/hooks", wish)).body["detail"]
         assert "upgrade finalize" in refused.err
+        assert "was not added" not in refused.err, "a node of 0.8.0 would give no advice"
         await shell.run(f"{add} --format slack --events issue_comment,push --events pull_request")
         assert "(slack; push, pull_request, issue_comment)" in (await shell.run("hook list")).out
 
