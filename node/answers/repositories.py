@@ -166,6 +166,7 @@ class Replicas(TypedDict):
         "done_bytes": 0,
         "large_files": 3,
         "sweep_days": 14,
+        "can_start": True,
         "can_keep_orphans": True,
         "large_files_deleted": 1,
     }
@@ -188,6 +189,9 @@ class SweepState(TypedDict):
     ]
     large_files: NotRequired[Annotated[int, "How many large files the repository has now."]]
     sweep_days: NotRequired[Annotated[float, "For how many days unreachable objects are kept."]]
+    can_start: NotRequired[
+        Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
+    ]
     can_keep_orphans: NotRequired[
         Annotated[
             bool,

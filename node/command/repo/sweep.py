@@ -24,6 +24,7 @@ from node.command.repo.remaining_copies import RemainingCopy, remaining_copies
 from node.common.text.printable import printable
 from node.common.text.sizes import decimal_size
 from node.common.text.wording import counted
+from node.protocol.features import Feature
 
 POLL_S = 0.5
 POLL_S_MAX = 15.0
@@ -98,13 +99,21 @@ def sweep(
         raise CommandError(
             "this node is too old for --delete-orphans and --keep-orphans: upgrade it", Exit.USAGE
         )
+    if delete_orphans is False and not (dry_run or before.get("can_keep_orphans")):
+        raise CommandError(
+            f"{failed}: keeping orphans needs cluster level {Feature.KEPT_ORPHANS.level}: "
+            "a cluster admin can run 'gitquorum upgrade finalize'",
+            Exit.USAGE,
+        )
     orphans = (now or is_old_node) if delete_orphans is None else delete_orphans
 
     preview = None
-    if dry_run or before.get("large_files"):
+    # The preview is refused for the same reasons as the sweep, and says which one applies.
+    is_required = dry_run or before.get("can_start") is False
+    if is_required or before.get("large_files"):
         with output.waiting(f"searching {name} for what the sweep deletes …"):
             answer = get(url, f"{path}-preview?now={str(now).lower()}", PREVIEW_S)
-        preview = preview_in(answer, failed, SweepPreview, required=dry_run)
+        preview = preview_in(answer, failed, SweepPreview, required=is_required)
     statement = list(_statement(before, name, preview, now=now, orphans=orphans))
     copies = remaining_copies(url, before["repo_id"]) if now else []
     remaining = {"remaining_copies": [asdict(each) for each in copies]} if now else {}

@@ -68,6 +68,20 @@ async def test_a_sweep_does_not_promise_to_keep_orphans_while_older_nodes_may_ru
         assert "an older node may also delete 1 large file" in said.out
         said = await shell.run(f"repo sweep {APP} --now --keep-orphans --yes", code=Exit.USAGE)
         assert "upgrade finalize" in said.err
+        assert "permanently deletes" not in said.err
+
+
+async def test_a_sweep_that_will_be_refused_announces_no_deletion(tmp_path, capsys, monkeypatch):
+    async with store(tmp_path, capsys) as shell:
+        path = f"/repos/{APP}.wiki/sweep"
+        assert (await shell.rest("GET", path)).body["can_start"]
+        writers = await shell.rest("GET", f"/repos/{APP}/sweep", token="bob-all")
+        assert not writers.body["can_start"]
+
+        monkeypatch.setattr(sweeps, "obstacle_to_collection", lambda *_: "there is no room")
+        said = await shell.run(f"repo sweep {APP}.wiki", code=Exit.USAGE)
+        assert "there is no room" in said.err
+        assert "permanently deletes" not in said.err
 
 
 async def test_a_sweep_that_leaves_a_listed_file_does_not_succeed(tmp_path, capsys, monkeypatch):
