@@ -92,7 +92,8 @@ def with_base(pull: Pull, base: str) -> Pull:
     it merged in counts as a pusher."""
     if base == pull.base:
         return pull
-    return replace(pull, base=base, pushers=joined(pull.pushers, pull.updaters), updaters=())
+    pushers = joined(pull.pushers, pull.updaters)
+    return replace(pull, base=base, pushers=pushers, updaters=(), is_base_unconfirmed=True)
 
 
 def joined(*groups: Iterable[str]) -> tuple[str, ...]:

@@ -177,6 +177,9 @@ class Pull(_Record, frozen=True):
     """The tip up to which ``pushers`` is complete. Later pushes are in the repository's history."""
     updaters: tuple[str, ...] = ()
     """Who has had the present base merged into the branch. That is no push while the base stays."""
+    is_base_unconfirmed: bool = False
+    """Whether the base has changed without the author, who has not asked for a review since.
+    The change may then include commits that the author has never proposed."""
     reviewers: tuple[str, ...] = ()
     """The accounts from which a review is requested."""
     reviews: tuple[Review, ...] = ()

@@ -98,7 +98,10 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
             if rule.protection.statuses and is_behind and not is_bypassed:
                 unmet.append(Unmet(Lack.BEHIND, only_fast_forward(pull)))
             continue
-        if missing := _missing_approvals(access, case, rule, approvers):
+        missing = _missing_approvals(access, case, rule, approvers)
+        if rule.protection.approvals and not missing:
+            missing = _missing_author(access, who, pull, approvers)
+        if missing:
             if lists_client(access, who, has, rule.protection.skip_review):
                 is_exempt = True
             else:
@@ -222,3 +225,17 @@ def _missing_approvals(
     whose = "" if listed == EVERY_WRITER else f" from {' or '.join(listed) or 'nobody'}"
     by_owner = f" by the rules of {rule.owner}" if rule.owner else ""
     return f"At least {reviews} required{whose}{by_owner}, and the request has {len(counted)}"
+
+
+def _missing_author(access: AccessState, who: Who, pull: Pull, approvers: Sequence[str]) -> str:
+    """A new base can bring in what the approver has pushed to the former one. A single approval
+    then shows only one person's consent, until the author has proposed that change too."""
+    if not pull.is_base_unconfirmed or len(approvers) > 1:
+        return ""
+    if people.is_among(access, people.login_of(who), [pull.author]):
+        return ""
+    author = people.present(access, pull.author)
+    return (
+        f"The base was changed without {author}, so a second approving review is required, "
+        f"unless {author} merges the request or asks for a review again"
+    )

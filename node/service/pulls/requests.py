@@ -189,6 +189,12 @@ class Requests:
         is_wider = await _adds_commits(caller.commits, register, pull, former)
         widener = [attempt.login] if is_wider else []
         edited.change(pushers=joined(pull.pushers, found.pushers, widener))
+        self._confirm_base(attempt, edited)
+
+    def _confirm_base(self, attempt: Attempt, edited: Edited) -> None:
+        """Only the author can propose the change that a new base has made of the request."""
+        if people.is_among(self._access.state, attempt.login, [edited.pull.author]):
+            edited.change(is_base_unconfirmed=False)
 
     async def ask(self, caller: Caller, number: int, logins: Collection[str]) -> Written[Edited]:
         """Requests reviews from these accounts."""
@@ -207,6 +213,7 @@ class Requests:
             if len(reviewers) > REVIEWERS_MAX:
                 raise EditRefused(f"a review can be requested from {REVIEWERS_MAX} accounts")
             edited.change(reviewers=reviewers)
+            self._confirm_base(attempt, edited)
             return edited
 
         if len(logins) > REVIEWERS_MAX:

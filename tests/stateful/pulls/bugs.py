@@ -90,6 +90,12 @@ _BUGS = (
         rewritten(requests.Requests, "_note_new_base", ("if is_wider", "if False")),
     ),
     _bug(
+        "base-without-author",
+        "change_base",
+        "After a change of the base without the author, one approval is not enough.",
+        replaced(requirements, "_missing_author", lambda *_: ""),
+    ),
+    _bug(
         "former-rights",
         "edit_rights",
         "An approver must have the right at the time of the merge.",

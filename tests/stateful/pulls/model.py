@@ -77,6 +77,8 @@ class Request:
     contributors: set = field(default_factory=set)
     """Who has brought commits in before the request was opened, or with a change of its base."""
     updaters: set = field(default_factory=set)
+    proposed_base: str | None = None
+    """The base that the author has chosen or confirmed, unless it has changed since."""
 
     @property
     def verdicts(self):
@@ -132,7 +134,7 @@ class Model:
         return [each for each in self.requests if each.state == "open"]
 
     def open(self, number, author, head, base):
-        request = Request(number, author, head, base, len(self.moves[head]))
+        request = Request(number, author, head, base, len(self.moves[head]), proposed_base=base)
         request.contributors = self._pushers_since_base(request)
         self.requests.append(request)
         return request
@@ -158,10 +160,16 @@ class Model:
         self.note_write(request)
         self._set_base(request, base)
         request.contributors |= self._pushers_since_base(request)
+        self.confirm_base(request, by)
+
+    def confirm_base(self, request, by):
+        if by is request.author:
+            request.proposed_base = request.base
 
     def _set_base(self, request, base):
         if base != request.base:
             request.base = base
+            request.proposed_base = None
             request.contributors |= request.updaters
 
     def judge(self, request, merger):
@@ -185,10 +193,15 @@ class Model:
         valid = [review for review, flaw in flaws if not flaw]
         certain = [each for each in valid if not self._has_moved(request, each.by)]
         wanted = 0 if merger.is_among(self.rule.skip_review) else self.rule.approvals
+        lacks_the_author = request.proposed_base != base and merger is not request.author
+        situations = list(unmet)
+        if wanted == 1 and lacks_the_author:
+            wanted = 2
+            if len(valid) == 1:
+                situations.append("base without the author")
         surely = unmet | ({"approvals"} if len(valid) < wanted else set())
         possibly = unmet | ({"approvals"} if len(certain) < wanted else set())
 
-        situations = list(unmet)
         if len(valid) < wanted:
             situations += [flaw for _, flaw in flaws if flaw]
         elif len(valid) < self.rule.approvals:

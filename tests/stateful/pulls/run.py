@@ -18,6 +18,7 @@ SITUATIONS = (
     *(f"landed: {method}" for method in steps.METHODS),
     "landed: approval of an earlier head",
     "landed: exempt",
+    "refused: base without the author",
     "landed: no rule",
     "landed: several merge bases",
     "refused: approval for another base",

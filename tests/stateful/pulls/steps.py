@@ -136,6 +136,19 @@ async def change_base(s):
 
 
 @step(1)
+async def ask_for_a_review(s):
+    request = s.request
+    person = request.author if s.chance(0.6) else s.anybody()
+    others = [each for each in s.model.people if each.may_write and each is not request.author]
+    if not others or request.state != "open":
+        return False
+    body = {"reviewers": [s.random.choice(others).login]}
+    if await _write(s, person, "POST", "/requested_reviewers", body, must=True):
+        s.model.confirm_base(request, person)
+    return True
+
+
+@step(1)
 async def toggle_draft(s):
     is_draft = not s.request.is_draft
     if await _write(s, s.anybody(), "PATCH", "", {"draft": is_draft}, must=True):

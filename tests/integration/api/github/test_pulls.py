@@ -104,6 +104,42 @@ async def test_whoever_adds_commits_by_changing_the_base_cannot_approve_them(tmp
         await t.merge(misplaced)
 
 
+async def stacked_on_carols_commit(t):
+    """Bob's request into ``side`` has only his own change. Carol has approved nothing yet."""
+    await t.branch("side")
+    await t.write("side", "unread", "1\n", by=t.carol)
+    return await t.propose("stacked", base="side")
+
+
+async def test_nobody_lands_a_commit_alone_by_forcing_back_the_base_of_a_request(tmp_path):
+    async with team(tmp_path) as t:
+        number = await stacked_on_carols_commit(t)
+        await t.carol("PATCH", "git/refs/heads/side", {"sha": await t.tip(), "force": True})
+        await t.carol("PATCH", f"pulls/{number}", {"base": "main"})
+        await t.review(number)
+        await t.carol("POST", f"pulls/{number}/requested_reviewers", {"reviewers": ["ada"]}, 201)
+        refusal = await t.carol("PUT", f"pulls/{number}/merge", {}, 405)
+        assert "The base was changed without bob" in refusal.json["message"]
+
+        await t.review(number, by=t.dave)
+        await t.carol("PUT", f"pulls/{number}/merge", {}, 200)
+
+
+async def test_the_author_confirms_an_automatic_new_base_by_asking_for_a_review(tmp_path):
+    async with team(tmp_path) as t:
+        number = await stacked_on_carols_commit(t)
+        await t.carol("PATCH", "git/refs/heads/side", {"sha": await t.tip(), "force": True})
+        await t.write("side", "harmless", "1\n")
+        await t.review(await t.open("side"), by=t.dave)
+        await t.merge(number + 1)
+        await t.carol("DELETE", "git/refs/heads/side", None, 204)
+        await t.review(number)
+        await t.carol("PUT", f"pulls/{number}/merge", {}, 405)
+
+        await t.bob("POST", f"pulls/{number}/requested_reviewers", {"reviewers": ["carol"]}, 201)
+        await t.carol("PUT", f"pulls/{number}/merge", {}, 200)
+
+
 async def test_a_review_of_an_object_that_is_no_commit_is_refused(tmp_path):
     async with team(tmp_path) as t:
         number = await t.propose("topic")
