@@ -102,7 +102,6 @@ class Resolution(_Record, frozen=True):
     thread: int
     is_resolved: bool
     by: str
-    at_ms: int
 
 
 class Receipt(Struct, frozen=True, array_like=True):

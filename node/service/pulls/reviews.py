@@ -214,7 +214,7 @@ class Reviews:
             self._require_resolver(attempt, [each.author for each in first])
             before = edited.pull.resolution(thread)
             if is_resolved != (before is not None and before.is_resolved):
-                resolution = Resolution(thread, is_resolved, attempt.login, attempt.now_ms)
+                resolution = Resolution(thread, is_resolved, attempt.login)
                 edited.set_resolution(thread, resolution)
             return edited
 
