@@ -3,7 +3,7 @@ import { deepStrictEqual as equal, rejects } from "node:assert";
 import { Octokit } from "@octokit/rest";
 
 const octokit = new Octokit({ baseUrl: `${process.env.URL}/api/v3`, auth: process.env.TOKEN });
-const { git, orgs, repos, users } = octokit.rest;
+const { git, orgs, pulls, repos, users } = octokit.rest;
 const here = { owner: "octo", repo: "web" };
 const call = async (method, more) => (await method({ ...here, ...more })).data;
 const all = async (method, field, more = here) => (await octokit.paginate(method, { ...more, per_page: 1 })).map((each) => each[field]);
@@ -59,6 +59,15 @@ equal(await all(repos.listForOrg, "name", { org: "acme" }), ["empty", "web"]);
 equal(await all(repos.listForUser, "name", { username: "octo" }), ["web"]);
 await call(repos.delete, { owner: "acme" });
 equal((await all(repos.listForAuthenticatedUser, "full_name", {})).filter((name) => name.endsWith("/web")), ["octo/web"]);
-equal(await call(octokit.rest.pulls.list), []);
-await rejects(call(octokit.rest.pulls.create, { title: "t", head: "v1", base: "main" }), { status: 404, message: /not part of gitquorum/ });
+
+await call(git.createRef, { ref: "refs/heads/bot/2", sha: start });
+await call(repos.createOrUpdateFileContents, { path: "NEWS", content: btoa("news"), message: "Add news", branch: "bot/2" });
+const request = { pull_number: (await call(pulls.create, { title: "Add news", head: "bot/2", base: "main" })).number };
+equal(await all(pulls.list, "title"), ["Add news"]);
+equal(await all(pulls.listFiles, "filename", { ...here, ...request }), ["NEWS"]);
+await call(pulls.createReview, { ...request, event: "COMMENT", comments: [{ path: "NEWS", line: 1, body: "Which?" }] });
+equal(await all(pulls.listReviewComments, "body", { ...here, ...request }), ["Which?"]);
+const merged = await call(pulls.merge, { ...request, merge_method: "squash" });
+equal((await call(repos.getBranch, { branch: "main" })).commit.sha, merged.sha);
+equal(await call(pulls.list), []);
 console.log("Octokit: all checks passed");
