@@ -211,7 +211,7 @@ class FakeService:
     last_uses = sweeps = status
     backups = FakeBackups()
     owners = FakeOwners()
-    pulls = SimpleNamespace(report=FakeReviewReport())
+    pulls = SimpleNamespace(report=FakeReviewReport(), advice=SimpleNamespace(is_available=False))
     offboarding = FakeOffboarding()
 
     async def of(self, credentials, client):
@@ -219,6 +219,9 @@ class FakeService:
 
     async def exists(self, name):
         return name.key in self.registers
+
+    def peek(self, name):
+        return self.registers.get(name.key)
 
     async def committed(self, arrival):
         return None

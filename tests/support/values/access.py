@@ -67,6 +67,9 @@ class FakeAccess:
     probe = try_refresh
 
     async def decide(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Decision:
+        return self.judge(credential, right, on)
+
+    def judge(self, credential: Credential, right: Right, on: Name) -> Decision:
         if self.open:
             return Decision(Ruling.ALLOWED, EVERYBODY)
         return decide(self.state, credential, self.now, right, on)

@@ -21,6 +21,11 @@ def test_the_same_change_has_the_same_digest() -> None:
     assert change("t1").position == change("t1").position
 
 
+def test_a_note_leaves_the_digest_as_earlier_releases_compute_it() -> None:
+    noted = replace(change("t1"), requests=(replace(change("t1").requests[0], note="n"),))
+    assert noted.position == change("t1").position
+
+
 @pytest.mark.parametrize(
     "other",
     [
@@ -30,7 +35,6 @@ def test_the_same_change_has_the_same_digest() -> None:
         replace(change("t1"), base=Position(1, Digest("1" * 64))),
         replace(change("t1"), requests=(replace(change("t1").requests[0], actor="bob"),)),
         replace(change("t1"), requests=(replace(change("t1").requests[0], key="k"),)),
-        replace(change("t1"), requests=(replace(change("t1").requests[0], note="n"),)),
         replace(
             change("t1"),
             requests=(replace(change("t1").requests[0], head=RefName("refs/heads/t1")),),
