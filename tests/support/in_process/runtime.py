@@ -389,12 +389,15 @@ class InProcessCluster:
         for box in self.boxes.values():
             await box.start()
         if self.disks:
-            await until(
-                lambda: all(box.service.status.state().write_ready for box in self.boxes.values())
-            )
+            await until(lambda: all(map(self._is_ready, self.boxes.values())))
         else:
             await asyncio.sleep(1.0)
         return self
+
+    def _is_ready(self, box: Box) -> bool:
+        """A quorum is not enough, because some operations need every member."""
+        hears_all = box.runtime.cluster.peers.silent.isdisjoint(self.boxes)
+        return box.service.status.state().write_ready and hears_all
 
     async def __aexit__(self, *_: object) -> None:
         for box in self.boxes.values():

@@ -16,7 +16,7 @@ from node.__main__ import main
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.command.audit.audit import records_of
+from node.command.audit.audit import patiently, records_of
 from node.command.audit.history import History
 from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text
@@ -308,7 +308,6 @@ async def test_old_access_records_can_be_read_from_the_packs_of_a_node(tmp_path:
         history = await node.cluster[A].journal.history(ACCESS_REPOSITORY.key, 0, 10)
         wanted = set().union(*(blobs_of(entry.change) for entry in history))
         with records_of(tmp_path / "nodes" / A) as read:
-            assert set(read(wanted).values()) == {
-                b'{"kind":"user"}',
-                b'{"kind":"user","admin":true}',
-            }
+            # The node writes a pack only after it has acknowledged the change.
+            found = await asyncio.to_thread(patiently(read), wanted)
+        assert set(found.values()) == {b'{"kind":"user"}', b'{"kind":"user","admin":true}'}
