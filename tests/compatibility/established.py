@@ -1,7 +1,9 @@
 """Gives a running cluster of 0.7.0 or later what years of use would: a long history, a push mirror
 and a schedule of backups."""
 
+import sys
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import partial
 
 from tests.compatibility import other_hosts
@@ -33,8 +35,17 @@ def established(cluster, release, mirrored, changes):
     def mirrored_commits():
         return set(git("rev-list", "--all", cwd=target).out.split())
 
+    def level():
+        return cluster.local(1, "/health")["level"]
+
+    first_level = level()
+
+    def reader():
+        """A finalized cluster may write backups in a format that the release cannot read."""
+        return release if level() == first_level else replace(release, python=sys.executable)
+
     def last_backup():
-        listed = release.cli("backup", "list", *BUCKET, "--json").json()
+        listed = reader().cli("backup", "list", *BUCKET, "--json").json()
         return max(each["number"] for each in listed["backups"])
 
     def check(commits):
@@ -48,4 +59,4 @@ def established(cluster, release, mirrored, changes):
         release.cli("backup", "new-secret", other_hosts.SECRET_FILE)
         release.cli("schedule-backup", *BUCKET, "--yes")
         yield check
-        release.cli("backup", "verify", *BUCKET)
+        reader().cli("backup", "verify", *BUCKET)

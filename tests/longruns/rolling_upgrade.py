@@ -24,6 +24,7 @@ from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 
 from node import __version__
@@ -47,6 +48,7 @@ from tests.support.farm import Client, optional_farm
 from tests.support.waiting import wait
 
 REPOSITORIES = ("ada/one", "ada/two")
+PULL_REQUEST = {"title": "A change", "head": "topic", "base": "main"}
 NEW = sys.executable
 PATIENCE_S = 180
 EXPECTED_ERRORS = (
@@ -210,8 +212,9 @@ def gitquorum(python, home, *arguments, code=0):
 
 
 class RollingUpgrade:
-    def __init__(self, cluster, load, old, plan):
+    def __init__(self, cluster, admin, load, old, plan):
         self.cluster = cluster
+        self.admin = admin
         self.load = load
         self.old = old
         self.plan = plan
@@ -265,6 +268,13 @@ class RollingUpgrade:
             assert "upgrade finalize" in gitquorum(
                 NEW, self.home, "repo", "create", "ada/.github", code=2
             )
+        if not Feature.PULL_REQUESTS.allowed_at(self.old_level):
+            assert "upgrade finalize" in self.require_approval(REPOSITORIES[0], code=2)
+            refused = self.admin.served(
+                1, f"/api/v3/repos/{REPOSITORIES[0]}/pulls", method="POST", body=PULL_REQUEST
+            )
+            assert refused.status == 409, refused
+            assert "upgrade finalize" in refused.body["message"]
         gitquorum(NEW, self.home, "backup", self.backups)
         gitquorum(self.old, self.home, "backup", "verify", self.backups)
 
@@ -287,6 +297,7 @@ class RollingUpgrade:
         assert self.levels() == {HIGHEST}
         assert self.push_custom_ref().fate is Fate.ACKNOWLEDGED
         self.cluster.create("ada/.github")
+        self.open_pull_request()
         gitquorum(NEW, self.home, "backup", self.backups)
         if self.old_level == LOWEST:
             assert "`format`" in gitquorum(
@@ -378,6 +389,22 @@ class RollingUpgrade:
     def push_custom_ref(self):
         with closing(self.cluster.client(1, REPOSITORIES[0])) as client:
             return client.push("refs/bugs/1", ZERO, *commit(ZERO, "a bug"))
+
+    def require_approval(self, repository, code=0):
+        arguments = ("repo", "protect", repository, "main", "--approvals", 1)
+        return gitquorum(NEW, self.home, *arguments, code=code)
+
+    def open_pull_request(self):
+        write = partial(self.admin.write, 1)
+        path = "/api/v3/repos/ada/reviewed"
+        write("POST", "/api/v3/user/repos", {"name": "reviewed", "auto_init": True})
+        self.require_approval("ada/reviewed")
+        main = self.admin.read(1, f"{path}/branches/main")["commit"]["sha"]
+        write("POST", f"{path}/git/refs", {"ref": "refs/heads/topic", "sha": main})
+        write("PUT", f"{path}/contents/a", {"message": "A", "content": "YQ==", "branch": "topic"})
+        write("POST", f"{path}/pulls", PULL_REQUEST)
+        for number in NODES:
+            assert self.admin.read(number, f"{path}/pulls/1")["state"] == "open"
 
     def check(self):
         pushes = self.load.acknowledged()
@@ -476,7 +503,7 @@ def upgrade_from(release, folder, plan):
             optional_farm(client, owner="builds"),
             Load(cluster, plan, publishers).running() as load,
         ):
-            for result in RollingUpgrade(cluster, load, old, plan).run():
+            for result in RollingUpgrade(cluster, replace(api, token=admin), load, old, plan).run():
                 if plan.history:
                     check({each.new for name, each in load.acknowledged() if name == mirrored})
                 yield result
