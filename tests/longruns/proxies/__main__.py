@@ -15,6 +15,7 @@ import shutil
 import signal
 import sys
 import tempfile
+import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
@@ -34,6 +35,9 @@ from tests.support.values.ssh import new_key, ssh_command
 from tests.support.waiting import wait
 
 CLIENTS = 3
+TWO_PROBES_S = 5
+"""A stopping node gives a proxy notice only if it has passed two probes. They are up to 2 s
+apart."""
 COLUMNS = (
     "written",
     "refused",
@@ -199,6 +203,8 @@ def check(
                 "clients push",
             )
 
+        if manual:
+            time.sleep(TWO_PROBES_S)
         for node in range(3):
             work_a_little()
             cluster.restart(node)
