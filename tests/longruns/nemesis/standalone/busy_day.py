@@ -182,10 +182,12 @@ class LoadRun:
             try:
                 for lane in lanes:
                     lane.start()
-                while (
-                    sum(len(lane.acknowledged()) for lane in lanes) < load.pushes
-                    and not jobs[0].done()
-                ):
+                pushing_again, killing = jobs[:2]
+                while not pushing_again.done():
+                    is_enough = sum(len(lane.acknowledged()) for lane in lanes) >= load.pushes
+                    # A fast machine would otherwise finish before a killed node has returned.
+                    if is_enough and (killing.done() or max(self._turns.values()) >= 2):
+                        break
                     time.sleep(0.5)
             finally:
                 self.over.set()
