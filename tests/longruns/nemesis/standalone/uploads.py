@@ -43,7 +43,7 @@ TRIES = 60
 BUCKET_FAULTS = ("killed", "slow", "full", "damages")
 EXTRA_UPLOADS_MAX = 500
 """Kills follow the clock, so a fast machine may finish early.
-It then goes on uploading until a disk has been lost."""
+It then goes on uploading until every fault has fired."""
 
 
 class Run:
@@ -115,12 +115,15 @@ class Run:
             self.cluster.wait_well(300)
 
     def hurt(self, server: Bucket, enough: threading.Event, every_s: float) -> None:
-        for fault in cycle(("", *BUCKET_FAULTS)):
-            server.fault = fault
-            if enough.wait(every_s / 8 if fault else every_s):
-                break
+        """Keeps a fault until it has fired once, because all clients may be pausing."""
+        upcoming = cycle(("", *BUCKET_FAULTS))
+        fault = server.fault = next(upcoming)
+        while not enough.wait(every_s / 8 if fault else every_s):
+            if fault:
+                self.counts[f"bucket {fault}"] = server.fired[fault]
+            if not fault or server.fired[fault]:
+                fault = server.fault = next(upcoming)
         server.fault = ""
-        self.counts.update({f"bucket {fault}": server.fired[fault] for fault in BUCKET_FAULTS})
 
     def settle(self) -> None:
         for node in NODES:
@@ -152,6 +155,11 @@ def main() -> int:
         "--bucket", action="store_true", help="keep the files in a bucket with faults"
     )
     options = parser.parse_args()
+    wanted = [
+        "kills",
+        "disks lost",
+        *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket),
+    ]
     with ExitStack() as stack:
         server = stack.enter_context(bucket()) if options.bucket else None
         if server:
@@ -168,7 +176,7 @@ def main() -> int:
         try:
             list(clients.map(run.upload, range(options.uploads)))
             for number in range(options.uploads, options.uploads + EXTRA_UPLOADS_MAX):
-                if run.counts["disks lost"] or faults[0].done():
+                if all(run.counts[fault] for fault in wanted) or faults[0].done():
                     break
                 run.upload(number)
         finally:
@@ -177,11 +185,6 @@ def main() -> int:
             each.result()
         list(clients.map(run.download_all, NODES))
         run.settle()
-    wanted = [
-        "kills",
-        "disks lost",
-        *(f"bucket {fault}" for fault in BUCKET_FAULTS if options.bucket),
-    ]
     run.wrong += [
         f"no {fault}: upload more, or kill more often" for fault in wanted if not run.counts[fault]
     ]
