@@ -146,9 +146,9 @@ class Report:
 
     @property
     def is_finished(self) -> bool:
-        """Whether a rerun has nothing left to do."""
-        is_withheld = self.namesakes or self.unconfirmed_rights
-        return not (self.failed or self.lacking or is_withheld or self.has_unwanted_rights)
+        """Whether a rerun has nothing left to do.
+        It cannot make up for what the backup itself lacks, or could not confirm."""
+        return not (self.failed or self.namesakes or self.has_unwanted_rights)
 
     def check(self) -> None:
         """Raises ``CommandError`` unless everything was restored."""

@@ -188,6 +188,17 @@ def test_unconfirmed_rights_protect_at_once_and_give_access_only_on_request(node
         restore(new.url, node.backups, Recorder())
 
 
+def test_unconfirmed_rights_do_not_leave_a_restore_unfinished(node, tmp_path):
+    add_unsure_backup(node)
+    with operated(tmp_path / "new") as new:
+        with pytest.raises(CommandError, match=f"the rights of {WEB} are not restored"):
+            restore(new.url, node.backups, Recorder())
+        restore(new.url, node.backups, Recorder(), accounts=True, trust_names=True)
+        backup(new.url, tmp_path / "later", None, Recorder())
+        new.do("DELETE", f"/repos/{WEB}?permanent=true")
+        assert restore(new.url, tmp_path / "later", Recorder())["restored"] == [WEB]
+
+
 def test_a_single_repository_with_unconfirmed_rights_returns_protected(node):
     add_unsure_backup(node)
     restore(node.url, node.backups, Recorder(), only=[WEB], as_="acme/copy")
