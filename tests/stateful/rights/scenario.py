@@ -31,6 +31,8 @@ class RightsScenario(Scenario):
         self.model = Model()
         self.backups = []
         """The model before and after each backup in the present folder."""
+        self.restored = {}
+        """Maps each copy that was to be restored under its saved name to the saved repository."""
         self.clusters = 1
         """Counts the clusters that have replaced each other. Each has its own folder of backups."""
         self.secrets = {}

@@ -194,13 +194,22 @@ def _restoring(s, number, saved):
     owner = last[saved].owner
     name = f"{s.model.name_of(owner)}/{last[saved].name}"
     options = ["--number", str(number + 1), "--only", s.pick((name, last.name_of(saved)))]
-    if s.model.is_taken(name):
+    if s.model.is_taken(name) or _was_restored(s, saved, last):
         name = f"{s.model.name_of(s.owner())}/copy-{copy}"
         options += ["--as", name]
+    else:
+        s.restored[copy] = saved
     effect, alternative = (
         lambda e, each=each: commands.restored(e, copy, each[saved], name) for each in (last, first)
     )
     return Edit(("restore", str(_folder(s)), *options), effect, OPERATOR, alternative=alternative)
+
+
+def _was_restored(s, saved, backup):
+    """Whether a copy that is newer than the backup stands for the saved repository. Even if it was
+    renamed, a restore makes no second one without ``--as``."""
+    newer = set(s.model.having()) - set(backup.having())
+    return any(s.restored.get(each) == saved for each in newer)
 
 
 def _delete(s, repository):
