@@ -3,7 +3,6 @@
 import asyncio
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 
 from markupsafe import Markup
@@ -25,6 +24,7 @@ from node.workers.pulls.jobs import Changes, PullResult, ShownFile
 _GONE = "garbage collection has removed the commits of this request"
 _UNRELATED = "the branches have no history in common"
 _OTHER_FORKS = "what the other merge bases change in the result, until the branch is updated"
+_UNCHECKED_FORKS = "the check for other merge bases, which has failed: reload the page to repeat it"
 
 
 @dataclass(slots=True)
@@ -105,7 +105,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
     if begun:
         drafts.setdefault(begun.name, begun)
 
-    has_other_forks = shown.diff == present and await _has_several_forks(req, view)
+    of_forks = await _omitted_forks(req, view) if shown.diff == present else ""
     printed = {"body", *drafts}
     if view.viewer.may_comment:
         printed |= {thread.field for thread in threads}
@@ -135,7 +135,7 @@ async def show(req: PageRequest, typed: SubmittedForm = UNSENT) -> Page:
             begun=begun.name if begun else "",
             orphans=orphans,
             unreviewed=_earlier_review(view, shown.diff),
-            omissions=_omissions(view, shown, changes, layout, has_other_forks),
+            omissions=_omissions(view, shown, changes, layout, of_forks),
             script=req.root + static.address("review.js"),
         )
 
@@ -148,14 +148,17 @@ async def _threads(req: PageRequest, view: Viewed, shown: DiffView) -> list[Thre
     return await threads_of(req, view, comments, shown.diff)
 
 
-async def _has_several_forks(req: PageRequest, view: Viewed) -> bool:
-    """After merges in both directions, no single diff shows what a merge will change."""
+async def _omitted_forks(req: PageRequest, view: Viewed) -> str:
+    """After merges in both directions, no single diff shows what a merge will change.
+    Returns the omission, or an empty string if there is none."""
     pull = view.pull
-    if req.service.pulls.reader.has_branches(req.register, pull):
-        with suppress(Busy, EditRefused):
-            compared = await WorkerCommits(req).compare(req.register, pull.base_oid, pull.head_oid)
-            return len(compared.forks) > 1
-    return False
+    if not req.service.pulls.reader.has_branches(req.register, pull):
+        return ""
+    try:
+        compared = await WorkerCommits(req).compare(req.register, pull.base_oid, pull.head_oid)
+    except (Busy, EditRefused):
+        return _UNCHECKED_FORKS
+    return _OTHER_FORKS if len(compared.forks) > 1 else ""
 
 
 def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
@@ -165,14 +168,14 @@ def _earlier_review(view: Viewed, diff: Diff) -> Review | None:
 
 
 def _omissions(
-    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout, has_other_forks: bool
+    view: Viewed, shown: DiffView, changes: Changes | None, layout: Layout, of_forks: str
 ) -> list[tuple[str, Sequence[str]]]:
     """Lists what a verdict covers although this page does not show it, with the files' paths."""
     if changes is None:
         return [("the whole diff", ())]
     omissions: list[tuple[str, Sequence[str]]] = []
-    if has_other_forks:
-        omissions.append((_OTHER_FORKS, ()))
+    if of_forks:
+        omissions.append((of_forks, ()))
     if shown.since and not changes.obstacle:
         author = view.viewer.present(shown.since.author)
         is_own = view.viewer.wrote(shown.since.author)

@@ -1,7 +1,11 @@
 """A reviewer uses the Files tab without scripts."""
 
+from unittest.mock import patch
+
 import pytest
 
+from api.web.pull_commits import WorkerCommits
+from node.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
 from node.workers.html import diffs
 from tests.support.github import WEB
@@ -237,3 +241,9 @@ async def test_a_diff_against_one_of_several_merge_bases_says_so_until_an_update
     assert "several merge bases" in page.words
     await page.press("Update branch")
     assert "other merge bases" not in (await files_of(t)).words
+
+
+async def test_a_diff_says_so_if_its_merge_bases_could_not_be_checked(t):
+    await propose(t, {"ours": "1\n"})
+    with patch.object(WorkerCommits, "compare", side_effect=Busy("all workers are busy")):
+        assert "the check for other merge bases, which has failed" in (await files_of(t)).words
