@@ -30,7 +30,7 @@ from api.rest.parameters import (
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
 from node.access.records import ACCESS_REPOSITORY
-from node.access.rules import Right, Ruling, Who, right_of
+from node.access.rules import Right, Who, right_of
 from node.answers.history import HistoryAnswer
 from node.answers.repositories import (
     Listed,
@@ -239,8 +239,7 @@ class RepositoryRoutes:
         register = await self._read(request, name, fresh)
         packs = register.needs(0).packs
         done_packs = register.needs(register.marked).packs if register.marked_packs else ()
-        decision = self._service.access.judge(by(request), Right.ADMIN, name.key)
-        is_allowed = self._service.access.open or decision.answer is Ruling.ALLOWED
+        is_allowed = self._service.access.allows(by(request), Right.ADMIN, name.key)
         shown = SweepState(
             repo_id=self._shown(register),
             marked=register.marked,

@@ -423,6 +423,10 @@ class Access:
             return decision._replace(reason=who.problem)
         return decision
 
+    def allows(self, credential: Credential, right: Right, on: Target) -> bool:
+        """Whether the cluster is open, or the local records give the right."""
+        return self.open or self.judge(credential, right, on).answer is Ruling.ALLOWED
+
     @property
     def known(self) -> bool:
         """Whether the records are recent enough to base decisions on."""

@@ -10,7 +10,7 @@ from contextlib import aclosing, suppress
 from dataclasses import replace
 from itertools import islice
 
-from node.access.rules import Credential, Right, Ruling
+from node.access.rules import Credential, Right
 from node.peers.catalog import Catalog
 from node.ports.errors import NodeError
 from node.ports.journal import Journal
@@ -82,10 +82,8 @@ class Relatives:
         by = replace(by, only=None)
 
         def may_read(repository: RepoId) -> bool:
-            return self._catalog.lists.is_live(repository) and (
-                self._access.open
-                or self._access.judge(by, Right.FETCH, repository).answer is Ruling.ALLOWED
-            )
+            is_live = self._catalog.lists.is_live(repository)
+            return is_live and self._access.allows(by, Right.FETCH, repository)
 
         await self._tree.update()
         for repository in islice(filter(may_read, self._tree.relatives(own)), RELATIVES_MAX):
