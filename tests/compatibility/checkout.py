@@ -23,14 +23,14 @@ def why_unavailable(release):
 
 
 def extract(release, folder):
-    """Writes the release's source to ``folder``, with a ``.venv`` that uses the libraries of the
-    current one.
+    """Writes the release's source and manual to ``folder``, with a ``.venv`` that uses the
+    libraries of the current one.
 
     ``PYTHONPATH`` would not be enough, because a node does not pass its environment to every
     process that it starts."""
     folder.mkdir()
     run(
-        ["git", "archive", "--output", str(folder / "source.tar"), release, *PACKAGES],
+        ["git", "archive", "--output", str(folder / "source.tar"), release, *PACKAGES, "docs"],
         os.environ,
         ROOT,
     )
