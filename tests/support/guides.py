@@ -69,6 +69,7 @@ AFTER = {("large-files.md", "git push"): "gitquorum quota set acme none"}
 
 REFUSED = {
     ("access.md", "git -c credential.helper="): "protected: push needs admin",
+    ("access.md", "gitquorum repo reviews"): "besides 0 reviewed merges",
     ("large-files.md", "git push"): "quota exceeded",
 }
 
