@@ -67,7 +67,7 @@ def test_a_container_serves_the_page(containers: Containers, work: Work) -> None
     page = read(f"/{name}")
     assert "seen in a browser" in page
     files = re.findall(r'"(/[^"]+\.(?:css|js|svg))[?"]', page)
-    assert len(files) == 3
+    assert {file.rpartition(".")[2] for file in files} == {"css", "js", "svg"}
     assert all(map(read, files))
 
 
