@@ -1244,6 +1244,7 @@ def _peer_service(
     )
     return PeerService(
         fence=storage.fence,
+        peers=cluster.peers,
         heartbeats=heartbeats,
         network=health.network,
         history=history,

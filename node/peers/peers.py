@@ -5,13 +5,14 @@ Every query from this node to another goes through here, and every protocol requ
 ``outbox``. So the circuit breakers and the retry budget count all of them. A query that a breaker
 does not admit fails at once, as if the connection had been refused. Message kinds outside
 ``GUARDED`` always pass. These are heartbeats, which detect recovery, and the queries that a node
-must make before it may serve requests.
+must make before it may serve requests. So does a download from a peer that is waiting for it.
 
 Two sets define which nodes to skip. This node does not wait for a ``suspected`` node's vote, or
 query a ``silent`` node.
 """
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from dataclasses import replace
@@ -148,6 +149,7 @@ class Peers:
         self.network_is_faulty = False
         """The verdict of ``service/sick_network.py`` on this node's own links."""
         self._copied_at: dict[NodeId, float] = {}
+        self._offering = Counter[NodeId]()
         self._on_suspicion: list[Callable[[frozenset[NodeId]], None]] = []
         self._on_pongs: list[Callable[[NodeId, Pong], None]] = []
         router.far = self._far()
@@ -549,11 +551,22 @@ class Peers:
             async with self.while_alive(to, timeout_s, limit_s):
                 return await self._direct.query_batch(to, queries, timeout_s=limit_s)
 
+    @contextmanager
+    def offered_by(self, peer: NodeId) -> Iterator[None]:
+        """Admits downloads from ``peer``, which has asked this node to fetch a write's data.
+        It is the only source, and its circuit may still be open if it has just restarted."""
+        self._offering[peer] += 1
+        try:
+            yield
+        finally:
+            self._offering[peer] -= 1
+
     async def download(
         self, to: NodeId, message: AnyDownload, *, stall_s: float
     ) -> AsyncGenerator[bytes, None]:
         """Download bytes of a pack or a large file, over direct HTTP."""
-        self._check(to)
+        if not self._offering[to]:
+            self._check(to)
         self._budget.earn()
         self.heartbeats.watch(to)
         chunks = self._direct.download(to, message, stall_s=stall_s)

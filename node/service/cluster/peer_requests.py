@@ -8,6 +8,7 @@ from node.hooks.sender import Sender
 from node.membership.rejoin_source import RejoinSource
 from node.membership.vouchers import Vouchers
 from node.peers.fencing import Fence
+from node.peers.peers import Peers
 from node.placement.moves.incoming_copies import IncomingCopies
 from node.ports.stored import Stored
 from node.protocol.messages import (
@@ -55,6 +56,7 @@ class PeerService:
     """Implements ``ports.Respondent`` for this node."""
 
     fence: Fence
+    peers: Peers
     heartbeats: PeerHeartbeats
     network: SickNetwork
     history: PeerHistory
@@ -85,7 +87,8 @@ class PeerService:
             case CheckCopy():
                 return await self.copies.check(sender, message)
             case Delegate():
-                return await self.delegated.coordinate(sender, message)
+                with self.peers.offered_by(sender):
+                    return await self.delegated.coordinate(sender, message)
             case History():
                 return await self.history.history(message)
             case SnapshotWanted():
@@ -95,9 +98,11 @@ class PeerService:
             case TreeHashes():
                 return await self.history.tree(sender, message)
             case Stage():
-                return await self.transfers.stage(sender, message)
+                with self.peers.offered_by(sender):
+                    return await self.transfers.stage(sender, message)
             case StageFile():
-                return await self.transfers.stage_file(sender, message)
+                with self.peers.offered_by(sender):
+                    return await self.transfers.stage_file(sender, message)
             case StoreFiles():
                 return await self.transfers.store_files(message)
             case Uploads(prefix):

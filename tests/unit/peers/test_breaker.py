@@ -33,6 +33,7 @@ from tests.support.in_process.runtime import (
     cluster_with_repository,
     simulated,
 )
+from tests.support.values.lfs import upload
 from tests.support.waiting import until
 
 
@@ -340,6 +341,25 @@ async def test_a_peer_that_answers_only_pings_is_skipped_and_rarely_retried() ->
         refused = await cluster.push(A, 1)
         assert refused.kind is not OutcomeKind.COMMITTED
         assert refused.quorum == 2
+
+
+@pytest.mark.parametrize("kind", ["push", "upload"])
+@simulated
+async def test_a_restarted_node_takes_large_writes_before_its_peers_have_noticed_it(kind) -> None:
+    """The peers must download the data from C, although their circuits for it are still open."""
+    async with cluster_with_repository(settle_s=1) as cluster:
+        now = asyncio.get_running_loop().time()
+        circuits = [breakers(cluster[node].runtime) for node in (A, B)]
+        for each in circuits * FAILURES_MAX:
+            each.failed(C, "connection refused", now, now)
+
+        content = bytes(2_000_000)
+        if kind == "push":
+            outcome = await cluster.push(C, 1, content=content)
+        else:
+            outcome = await upload(cluster, C, content)
+        assert outcome.kind is OutcomeKind.COMMITTED
+        assert not any(each.admits(C) for each in circuits)
 
 
 def test_a_slow_peer_is_waited_for_while_the_other_peer_refuses_requests() -> None:
