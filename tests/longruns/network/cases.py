@@ -85,6 +85,7 @@ def catch_up(trial):
 
 def move(trial):
     """A repository of 3 MB moves to another node at 8 Mbit/s."""
+    trial.erase_other_repositories()  # they would move too, and add to the traffic
     leaving = trial.voters[2]
     for job in (Job("push", 1_500_000), Job("upload", 1_500_000)):
         trial.send(trial.voters[0], job)

@@ -100,6 +100,12 @@ class Trial:
         names = self.nodes.ask(1, "GET", f"{self.path}/voters")["voters"]
         return [int(name.removeprefix("node-")) for name in names]
 
+    def erase_other_repositories(self):
+        for each in self.nodes.ask(1, "GET", "/repos")["repositories"]:
+            path = f"/repos/{each['repo_id']}"
+            if path.startswith("/repos/ada/") and path != self.path:
+                self.nodes.ask(1, "DELETE", f"{path}?permanent=true")
+
     def expect(self, condition, problem):
         if not condition:
             self.problems.append(problem)
