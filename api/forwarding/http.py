@@ -443,7 +443,7 @@ class _Relay:
         if self._started:
             self._log_entry.record("failed", str(lost))
             return None
-        fetches = self._scope["path"].endswith(".git/git-upload-pack")
+        fetches = self._scope["path"].endswith((".git/git-upload-pack", "/lfs/objects/batch"))
         # With stand-ins, the handler would need the body again.
         explains = fetches and not to.stand_ins
         if explains or IDEMPOTENT in self._scope or self._scope["method"] in ("GET", "HEAD"):

@@ -79,11 +79,11 @@ def problem_of(error: Exception) -> Problem:
 
 def for_batch(error: Exception) -> Problem:
     """Turns transient failures into 429, because git-lfs retries a batch request after 429, but
-    never after 503."""
+    never after 502 or 503."""
     what = problem_of(error)
     supervisor = isinstance(error, StorageError) and not isinstance(error, BucketUnavailable)
     return (
         lfs_problem("retry-later", what.detail)
-        if what.kind.status == 503 and not supervisor
+        if what.kind.status in (502, 503) and not supervisor
         else what
     )

@@ -10,10 +10,12 @@ from hashlib import sha256
 from itertools import product
 
 import pytest
+from msgspec.json import encode
 from yarl import URL
 
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
+from api.lfs.call import MEDIA_TYPE
 from node.access import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.protocol.messages import History
@@ -286,6 +288,18 @@ async def test_a_push_is_retried_on_another_node_only_if_its_body_was_not_sent(s
     refused = await push(site, push_body("four"))
     assert b"\x03no node" in refused.body
     assert (await call(site, "GET", f"/repos/{WEB}")).status == 503, "silence is not absence"
+
+
+@pytest.mark.parametrize("operation", ["download", "upload"])
+async def test_git_lfs_is_told_to_retry_a_batch_whose_voter_is_lost(site, operation):
+    site.faults[site.voters[0]] = dying_before(site, site.voters[0], b"objects")
+    asked = {"operation": operation, "objects": [{"oid": "a" * 64, "size": 1}]}
+    path = f"/{WEB}.git/info/lfs/objects/batch"
+    batch = partial(call, site, "POST", path, encode(asked), Content_Type=MEDIA_TYPE.decode())
+    answer = await batch()
+    assert answer.status == 429
+    assert "stopped answering. Try again." in answer.json["message"]
+    assert (await batch()).status == 200
 
 
 async def test_a_voter_without_heartbeats_is_abandoned_only_when_its_data_stops(site, monkeypatch):
