@@ -93,7 +93,7 @@ def move(trial):
     with trial.working(SMALL):
         trial.nodes.gitquorum("node", "update", f"node-{leaving}", "--weight", "0.01")
         wait(lambda: leaving not in trial.current_voters(), 90, "the repository moves", 1)
-    trial.check_traffic()
+    trial.check_traffic(moved_bytes=3_000_000)
     trial.nodes.gitquorum("node", "update", f"node-{leaving}", "--weight", "1")
 
 

@@ -110,13 +110,14 @@ class Trial:
         if not condition:
             self.problems.append(problem)
 
-    def check_traffic(self):
-        """The nodes may send a few times what was pushed, and once what a forwarded read got."""
+    def check_traffic(self, moved_bytes=0):
+        """The nodes may send a few times what was pushed, and once what was moved and what a
+        forwarded read got."""
         sent = received_bytes(ROUTER) - self._sent_before
         read = received_bytes(None) - self._read_before
         pushed = sum(each.job.pushed_bytes for each in self.traffic.requests)
         idle = IDLE_BYTES_PER_S * (time.monotonic() - self._began_at)
-        allowed = COPIES_MAX * pushed + read + idle
+        allowed = COPIES_MAX * pushed + moved_bytes + read + idle
         figures = (
             f"the clients pushed {pushed / 1e6:.1f} MB and read {read / 1e6:.1f} MB, "
             f"and the nodes sent {sent / 1e6:.1f} MB of the allowed {allowed / 1e6:.1f} MB"
