@@ -74,6 +74,9 @@ class FakeAccess:
             return Decision(Ruling.ALLOWED, EVERYBODY)
         return decide(self.state, credential, self.now, right, on)
 
+    def allows(self, credential: Credential, right: Right, on: Name) -> bool:
+        return self.judge(credential, right, on).answer is Ruling.ALLOWED
+
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         decision = await self.decide(credential, right, on)
         if decision.answer is not Ruling.ALLOWED:
