@@ -10,7 +10,6 @@ import asyncio
 import math
 import subprocess
 import time
-from concurrent.futures import Executor, Future
 from contextlib import ExitStack, contextmanager, suppress
 from queue import Empty
 from types import SimpleNamespace
@@ -43,6 +42,7 @@ from tests.longruns.accidents.simulation import SerialLoop, Simulation
 from tests.stateful.other_host import OtherHost
 from tests.support.fakes.fakes import LoopClock
 from tests.support.in_process import runtime
+from tests.support.in_process.runtime import InlineExecutor
 
 GIT_S = 120.0
 """The real time after which a silent git process counts as hung."""
@@ -68,7 +68,7 @@ class DiskSimulation(Simulation):
         replacements = {
             time: {"time": self._wall_s},
             subprocess: {"time": SimpleNamespace(sleep=_real_sleep)},
-            threads: {"ThreadPoolExecutor": _InlineExecutor},
+            threads: {"ThreadPoolExecutor": InlineExecutor},
             group_commit: {"Thread": _JournalWriter},
             memory.MemoryWatch: {"add": lambda *_: None},
             machines: {"unused_edges": lambda: self.other_host.edges_of(serving.get())},
@@ -172,19 +172,6 @@ class _GitLoop(SerialLoop):
             raise RuntimeError("a git process hangs")
 
         selector.select = select
-
-
-class _InlineExecutor(Executor):
-    def __init__(self, *_):
-        pass
-
-    def submit(self, function, *arguments):
-        future = Future()
-        try:
-            future.set_result(function(*arguments))
-        except Exception as error:
-            future.set_exception(error)
-        return future
 
 
 class _JournalWriter:

@@ -203,7 +203,8 @@ class Simulation:
 
 
 class SerialLoop(SimulatedLoop):
-    """Runs executor jobs synchronously, so that simulated time cannot jump while they run."""
+    """Gives a seed the same schedule in every run.
+    Tasks are numbered, and no other task runs between an executor job and its caller."""
 
     def __init__(self):
         super().__init__()

@@ -12,7 +12,7 @@ Threads and child processes would race with simulated time. Here they take none 
 import asyncio
 import threading
 from collections.abc import AsyncIterator, Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import wraps
 from pathlib import Path
@@ -28,7 +28,7 @@ from node.storage.git.store import DiskObjects
 from node.storage.journal import group_commit
 from node.storage.journal.group_commit import GroupCommit
 from node.storage.journal.journal import SqliteJournal
-from tests.support.in_process.runtime import InProcessCluster, SimulatedLoop
+from tests.support.in_process.runtime import InlineExecutor, InProcessCluster, SimulatedLoop
 
 STEP_S_MAX = 60.0
 """The real time that the journal's writer may take before it waits again."""
@@ -47,7 +47,7 @@ async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[In
         finish(writer)
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ThreadPoolExecutor, "submit", _at_once)
+        patch.setattr(ThreadPoolExecutor, "submit", InlineExecutor.submit)
         patch.setattr(group_commit, "SimpleQueue", lambda: _Waker(loop))
         patch.setattr(GroupCommit, "finish", release_and_finish)
         patch.setattr(group_commit, "time", SimpleNamespace(monotonic=loop.time))
@@ -65,17 +65,6 @@ async def cluster_in_lockstep(folder: Path, **settings: Any) -> AsyncIterator[In
                 box.store = DiskObjects(data, GitLimits(free_bytes_min=0))
                 box.stamp = AccessStampFile(data)
             yield await stack.enter_async_context(cluster)
-
-
-def _at_once(
-    _: ThreadPoolExecutor, work: Callable[..., Any], /, *args: Any, **kwargs: Any
-) -> Future[Any]:
-    done = Future[Any]()
-    try:
-        done.set_result(work(*args, **kwargs))
-    except Exception as error:
-        done.set_exception(error)
-    return done
 
 
 def _timeless(loop: SimulatedLoop, method: Callable[..., Any]) -> Callable[..., Any]:

@@ -15,6 +15,7 @@ import inspect
 import os
 import selectors
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
+from concurrent.futures import Executor, Future
 from pathlib import Path
 from typing import Any
 from unittest.mock import patch
@@ -93,6 +94,21 @@ class _Jumping(selectors.DefaultSelector):
         return ready
 
 
+class InlineExecutor(Executor):
+    """Stands in for a thread pool, and runs each job at once in the caller's thread."""
+
+    def __init__(self, *_: object) -> None:
+        pass
+
+    def submit(self, function, /, *arguments, **options):
+        future = Future()
+        try:
+            future.set_result(function(*arguments, **options))
+        except Exception as error:
+            future.set_exception(error)
+        return future
+
+
 class SimulatedLoop(asyncio.SelectorEventLoop):
     """An event loop that skips ahead to the next timer instead of sleeping."""
 
@@ -105,11 +121,9 @@ class SimulatedLoop(asyncio.SelectorEventLoop):
     def time(self) -> float:
         return 1000.0 + self._jumping.jumped_s
 
-    async def shutdown_default_executor(self, timeout: float | None = None) -> None:
-        """Blocks until the threads have ended.
-        Awaiting them would look like a deadlock, because no timer is pending."""
-        if self._default_executor is not None:
-            self._default_executor.shutdown()
+    def run_in_executor(self, executor, function, *arguments):
+        """Runs the job without a thread, because the time would jump while the thread worked."""
+        return super().run_in_executor(InlineExecutor(), function, *arguments)
 
     @contextlib.contextmanager
     def stopped(self) -> Iterator[None]:
