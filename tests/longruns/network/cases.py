@@ -3,7 +3,7 @@
 import time
 
 from node.client.rest import LOCAL
-from tests.longruns.network.nodes import PORT
+from tests.longruns.network.nodes import PORT, route
 from tests.longruns.network.topology import HOSTS
 from tests.support.cluster.traffic import Job
 from tests.support.waiting import wait
@@ -149,6 +149,15 @@ def forget(trial):
     with trial.working(MEDIUM):
         time.sleep(3)
         trial.faults.forget_connections()
+        forgotten_at = time.monotonic()
+    # A forwarder does not repeat a request that its voter has accepted. git-lfs repeats its own.
+    trial.refusable = [
+        each
+        for each in trial.traffic.requests
+        if each.route == route(trial.outsiders[0])
+        and each.job.kind in ("push", "fetch")
+        and each.began_at < forgotten_at < each.ended_at
+    ]
 
 
 def slow_dns(trial):
