@@ -163,8 +163,8 @@ class HttpForwarding:
         if await retry.after(failure):
             return True
 
-        # This node serves the request itself, unless it turns out to have no copy.
-        if to.stand_ins:
+        # This node serves the request itself, if it has a copy and still has the body.
+        if to.stand_ins and not body.lost:
             with suppress(Elsewhere), RoutedRequest(request.routing, stays=True):
                 await app(scope, body.replay(), send)
                 return False
@@ -267,6 +267,7 @@ class _Body:
         self.kept = bytearray()
         self.ended = False
         self.lost = False
+        """Whether a part of the body has been read and not kept."""
         self.next = receive
 
     async def receive(self) -> Message:
@@ -336,7 +337,7 @@ class _Relay:
             return error
         except VoterLost as lost:
             if not self._pushes:
-                return self._failure(lost, to)
+                return self._failure(lost)
             await self._report_unknown(lost)
         finally:
             await cancel_all([relaying, watching])
@@ -398,6 +399,7 @@ class _Relay:
                 await asyncio.Future()
             body.ended = not message.get("more_body")
             if message.get("body"):
+                body.lost = True
                 yield message["body"]
         self._sent.set()
 
@@ -438,15 +440,13 @@ class _Relay:
         self._finished = True
         await self._send({"type": "http.response.body", "body": b"", "more_body": False})
 
-    def _failure(self, lost: VoterLost, to: Elsewhere) -> Problem | None:
+    def _failure(self, lost: VoterLost) -> Problem | None:
         # The server aborts an unfinished response, so the client notices the failure.
         if self._started:
             self._log_entry.record("failed", str(lost))
             return None
         fetches = self._scope["path"].endswith((".git/git-upload-pack", "/lfs/objects/batch"))
-        # With stand-ins, the handler would need the body again.
-        explains = fetches and not to.stand_ins
-        if explains or IDEMPOTENT in self._scope or self._scope["method"] in ("GET", "HEAD"):
+        if fetches or IDEMPOTENT in self._scope or self._scope["method"] in ("GET", "HEAD"):
             return problem("no-answer", f"The node {lost}. Try again.")
         # Do not rerun the handler: after a deletion, it would answer 404.
         raise problem(

@@ -500,6 +500,27 @@ async def test_a_full_voter_forwards_waiting_and_new_requests_and_gets_none_from
     assert not site.forwarded
 
 
+async def test_a_client_of_a_full_voter_is_told_to_retry_a_read_whose_stand_in_is_lost(site):
+    full, second, third = site.voters
+    await fill_disk(site, full)
+
+    site.faults[second] = dying_before(site, second, b"objects")
+    asked = {"operation": "download", "objects": [{"oid": "a" * 64, "size": 1}]}
+    path = f"/{WEB}.git/info/lfs/objects/batch"
+    kind = MEDIA_TYPE.decode()
+    answer = await call(site, "POST", path, encode(asked), node=full, Content_Type=kind)
+    assert answer.status == 429
+    assert "stopped answering. Try again." in answer.json["message"]
+
+    site.faults[third] = dying_before(site, third, b"refs/heads/main")
+    body = pkt(b"command=ls-refs\n") + FLUSH_PKT
+    headers = {"Content_Type": "application/x-git-upload-pack-request", "Git_Protocol": "version=2"}
+    path = f"/{WEB}.git/git-upload-pack"
+    answer = await call(site, "POST", path, body, node=full, User_Agent="git/2", **headers)
+    assert re.search(rb"ERR .* stopped answering. Try again.", answer.body)
+    assert site.forwarded[-1] == third
+
+
 async def test_a_full_voter_forwards_the_reads_of_a_backup_unless_they_are_local(site):
     root = await site.account("root", admin=True)
     full = site.voters[0]
