@@ -85,6 +85,7 @@ class StageObjects:
 
     change: Change
     holders: tuple[NodeId, ...]
+    """The nodes that have the objects. The last one has just sent its prepare or promise."""
     packs: tuple[InlinePack, ...] = ()
     """Small packs that came with the request."""
 

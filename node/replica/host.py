@@ -220,7 +220,9 @@ class ReplicaHost:
             answers=self._answers,
             tasks=self._tasks,
         )
-        self._staging = Staging(storage.store, activity.files, self.packs, self.feed, self._tasks)
+        self._staging = Staging(
+            storage.store, cluster.peers, activity.files, self.packs, self.feed, self._tasks
+        )
         self._catching_up = CatchingUp(
             env=env,
             storage=storage,

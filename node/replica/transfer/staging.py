@@ -2,8 +2,10 @@
 
 import asyncio
 from collections.abc import Callable
+from contextlib import nullcontext
 
 from node.common.tasks import Tasks
+from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.ports.objects import ObjectStore
 from node.protocol.events import Event, ObjectsStaged
@@ -20,12 +22,14 @@ class Staging:
     def __init__(
         self,
         store: ObjectStore,
+        peers: Peers,
         files: FileCopies,
         packs: Packs,
         feed: Callable[[Event], None],
         tasks: Tasks,
     ) -> None:
         self._store = store
+        self._peers = peers
         self._files = files
         self._packs = packs
         self._feed = feed
@@ -53,11 +57,17 @@ class Staging:
         problem = "staging was interrupted"
         try:
             async with lock:
-                pack_problem = await self._packs.stage_change(change, holders, packs, for_vote=True)
-                problem = pack_problem or await self._files.for_vote(change, holders)
+                problem = await self._fetch(change, holders, packs)
         except NodeError as error:
             problem = str(error) or type(error).__name__
         finally:
             self._staging.pop(digest, None)
             # The machine waits for this event, so send it even after an error.
             self._feed(ObjectsStaged(digest, problem))
+
+    async def _fetch(
+        self, change: Change, holders: tuple[NodeId, ...], packs: tuple[InlinePack, ...]
+    ) -> str:
+        with self._peers.offered_by(holders[-1]) if holders else nullcontext():
+            problem = await self._packs.stage_change(change, holders, packs, for_vote=True)
+            return problem or await self._files.for_vote(change, holders)

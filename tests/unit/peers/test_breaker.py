@@ -362,6 +362,31 @@ async def test_a_restarted_node_takes_large_writes_before_its_peers_have_noticed
         assert not any(each.admits(C) for each in circuits)
 
 
+@simulated
+async def test_a_restarted_node_takes_a_push_whose_first_prepare_is_lost() -> None:
+    """The repeated prepare has no room for the pack, so the peers download it from C."""
+    async with cluster_with_repository(settle_s=1) as cluster:
+        lost = set[NodeId]()
+
+        def rule(sender: NodeId, to: NodeId, message: Message) -> float | None:
+            if isinstance(message, Prepare) and to not in lost:
+                lost.add(to)
+                return None
+            return 0.001
+
+        cluster.network.rule = rule
+        # After several restarts, the pause outlasts the wait before a prepare is repeated.
+        later = asyncio.get_running_loop().time() + 7
+        circuits = [breakers(cluster[node].runtime) for node in (A, B)]
+        for each in circuits * FAILURES_MAX:
+            each.failed(C, "connection refused", later, later)
+
+        outcome = await cluster.push(C, 1, content=bytes(30_000))
+        assert outcome.kind is OutcomeKind.COMMITTED, outcome.reason
+        assert lost == {A, B}
+        assert not any(each.admits(C) for each in circuits)
+
+
 def test_a_slow_peer_is_waited_for_while_the_other_peer_refuses_requests() -> None:
     changes = Changes()
     changes.breakers.answered(C, 0.01, 2.0)
