@@ -42,6 +42,10 @@ class Hooks:
         self.site = here
         self.receiver = here.cluster.receiver
 
+    @property
+    def sender(self):
+        return self.site.cluster[A].runtime.placement.hooks
+
     async def add(self, name, format_="github", events=REQUEST_EVENTS, repos=(WEB,), **fields):
         url = f"{TARGET}/{name}"
         await self.site.service.hooks.add(OPERATOR, name, url, repos, format_, events, **fields)
@@ -63,9 +67,8 @@ class Hooks:
 
     async def settle(self):
         """Waits until the node has examined every change, and no event is left."""
-        sender = self.site.cluster[A].runtime.placement.hooks
-        await sender._follow_newest()
-        await until(lambda: not sender.backlogs.waiting(None), every_s=0.02)
+        await self.sender._follow_newest()
+        await until(lambda: not self.sender.backlogs.waiting(None), every_s=0.02)
 
 
 def number_in(body):
@@ -255,6 +258,8 @@ async def test_a_refused_event_holds_up_only_its_own_request(tmp_path):
         for name in ("github", "own"):
             await until(lambda name=name: sum(tip in str(each) for each in hooks.bodies(name)) == 2)
         assert hooks.actions("github") == [("opened", 1), ("opened", 2), ("synchronize", 2)]
+        # The sender records a refusal at the end of its turn, after the other events have arrived.
+        await until(lambda: all(each.trouble for each in hooks.sender.backlogs.waiting(None)))
         (state, _) = await t.site.service.hooks.states(OPERATOR)
         assert state.problem == "the receiver answered 500"
 
