@@ -1,8 +1,10 @@
 """Launches the distribution's Chromium, and opens tabs that record forbidden page behavior."""
 
+import os
 import shutil
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
 
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
@@ -23,7 +25,9 @@ def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
     assert CHROMIUM, MISSING
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
-            executable_path=CHROMIUM, args=["--disable-gpu"], env=environment
+            executable_path=Path(__file__).with_name("without_netlink.py"),
+            args=["--disable-gpu"],
+            env={**(environment or os.environ), "CHROMIUM": CHROMIUM},
         )
         try:
             yield browser
