@@ -382,16 +382,18 @@ async def test_oversized_requests_are_refused_with_a_readable_error(
     assert server.service.calls == []
 
 
-async def test_a_client_receives_the_error_even_while_it_is_still_sending(server: Server) -> None:
-    client = await server.connect()
-    await client.send(post(b"", b"Content-Length: 2000000"))
-    client.writer.transport.pause_reading()  # type: ignore[attr-defined]
-    for _ in range(20):
-        await client.send(b"x" * 50_000)
-        await asyncio.sleep(0.01)
-    client.writer.transport.resume_reading()  # type: ignore[attr-defined]
-    # A TCP reset would have discarded the unread response.
-    assert (await client.until_closed())[0] == 413
+async def test_a_client_receives_the_error_even_while_it_is_still_sending(tmp_path: Path) -> None:
+    # The server must linger for as long as the client takes to send.
+    async with serving(tmp_path, replace(QUICK, linger_s=60)) as server:
+        client = await server.connect()
+        await client.send(post(b"", b"Content-Length: 2000000"))
+        client.writer.transport.pause_reading()  # type: ignore[attr-defined]
+        for _ in range(20):
+            await client.send(b"x" * 50_000)
+            await asyncio.sleep(0.01)
+        client.writer.transport.resume_reading()  # type: ignore[attr-defined]
+        # A TCP reset would have discarded the unread response.
+        assert (await client.until_closed())[0] == 413
 
 
 async def test_an_oversized_body_is_refused_without_100_continue(server: Server) -> None:
