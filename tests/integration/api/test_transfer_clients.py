@@ -235,11 +235,12 @@ async def test_a_slow_client_gets_the_whole_answer_of_a_voter_that_has_stopped(s
     routing = site.cluster[site.outsider].service.routing
 
     async def outlast_voter(link):
+        # The voter may take longer to stop than a client may pause.
+        crawling = asyncio.create_task(link.crawl(2 * MINIMUM, 60))
         await until(lambda: site.ssh_contexts[site.voter].request_log.counts.total() > served)
         site.stops[site.voter].set()
         await site.servers[site.voter]
         site.cluster.network.down.add(site.voter)
-        crawling = asyncio.create_task(link.crawl(2 * MINIMUM, 60))
         await routing.silence(site.voter, 1)
         crawling.cancel()
 
