@@ -1,7 +1,7 @@
 """Encodes messages in envelopes and decodes them. An envelope is versioned, human-readable JSON,
 signed by its sender.
 
-    {"v":10,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
+    {"v":11,"cluster":…,"sender":…,"receiver":…,"life":{…},"incarnations":[…],"sent_at_ms":…,
      "letters":[{"kind":"gitquorum.prepare.v1","id":…,"body":{…}}],"signature":"base64"}
 
 The signature is the last field, and covers every byte before it. Nothing is canonicalised, and no

@@ -85,6 +85,8 @@ class Feature(Enum):
     PULL_REQUESTS = 8, "pull requests, and protection rules that require them"
     LOST_ARCHIVES = 8, "saving what is left of a lost archive, and accepting its loss"
 
+    KEPT_COMMITS = 9, "pull requests that keep their commits"
+
     def __init__(self, level: int, description: str) -> None:
         self.level = level
         self.description = description

@@ -27,7 +27,7 @@ from dataclasses import dataclass, replace
 from node.protocol.features import Feature
 
 LOWEST = 1
-HIGHEST = 8
+HIGHEST = 9
 """The highest cluster level.
 Each level needs its own journal format (``storage/journal/levels.py``) and envelope version."""
 

@@ -20,6 +20,7 @@ RELEASES = {
     6: ("0.7.0", "Push mirrors, scheduled backups in a bucket"),
     7: ("0.8.0", "Long histories"),
     8: ("0.9.0", "Pull requests"),
+    9: ("0.10.0", "Pull requests that keep their commits"),
 }
 """For each level, the release that introduced it and its main features."""
 

@@ -71,6 +71,7 @@ FORMATS = {
     20: FormatChange(
         8, (f"CREATE INDEX refs_of_open_pulls ON refs (repository) WHERE {IS_OPEN_PULLS_REF}",)
     ),
+    21: FormatChange(9),
 }
 
 
