@@ -142,7 +142,7 @@ SWEEP_BODY = {
             "description": (
                 "Also delete the large files to which the repository has no pointer, "
                 "although other repositories may use them through lfs.url. "
-                "The default is the value of now."
+                "The default is false."
             ),
         },
     },
@@ -303,7 +303,7 @@ class RepositoryWriteRoutes:
         refusal = self._service.sweeps.refuses_keeping()
         if refusal and asked.delete_orphans is False:
             raise problem("invalid-request", f"{name} was not swept: {refusal}.")
-        orphans = asked.now if asked.delete_orphans is msgspec.UNSET else asked.delete_orphans
+        orphans = asked.delete_orphans is True
         outcome = await self._service.sweeps.start(
             name, by=by(request), now=asked.now, orphans=orphans
         )

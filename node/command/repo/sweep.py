@@ -70,8 +70,8 @@ def sweep(
             "--delete-orphans/--keep-orphans",
             help=(
                 "Whether to delete the large files to which the repository has no pointer, such "
-                "as those of a refused push. Other repositories may use them through lfs.url. By "
-                "default, they are deleted only with --now."
+                "as those of a refused push. They are kept by default, because other "
+                "repositories may use them through lfs.url."
             ),
         ),
     ] = None,
@@ -105,7 +105,9 @@ def sweep(
             "a cluster admin can run 'gitquorum upgrade finalize'",
             Exit.USAGE,
         )
-    orphans = (now or is_old_node) if delete_orphans is None else delete_orphans
+    # Up to 0.9.0, ``now`` deletes orphans unless the request says otherwise.
+    states_choice = delete_orphans is not None or before.get("can_keep_orphans", False)
+    orphans = is_old_node or bool(delete_orphans)
 
     preview = None
     # The preview is refused for the same reasons as the sweep, and says which one applies.
@@ -117,7 +119,8 @@ def sweep(
     statement = list(_statement(before, name, preview, now=now, orphans=orphans))
     copies = remaining_copies(url, before["repo_id"]) if now else []
     remaining = {"remaining_copies": [asdict(each) for each in copies]} if now else {}
-    warning = list(_warning(copies)) if now else []
+    keeps_orphans = not orphans and bool(preview and preview["orphans"]["count"])
+    warning = list(_warning(copies, keeps_orphans=keeps_orphans)) if now else []
     if preview and dry_run:
         planned = {**preview, "delete_orphans": orphans, **remaining}
         show_dry_run(planned, statement + warning, output)
@@ -126,7 +129,7 @@ def sweep(
     if (now or delete_orphans) and not confirm(f"Remove all of that from {name}, permanently?"):
         raise CommandError(failed)
 
-    asked = {"now": now} if delete_orphans is None else {"now": now, "delete_orphans": orphans}
+    asked = {"now": now, "delete_orphans": orphans} if states_choice else {"now": now}
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
     marked = settled(
         write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked
@@ -170,8 +173,10 @@ def sweep(
         _check_deleted(preview, deleted, orphans=orphans)
 
 
-def _warning(copies: list[RemainingCopy]) -> Iterator[str]:
+def _warning(copies: list[RemainingCopy], *, keeps_orphans: bool) -> Iterator[str]:
     yield "What the sweep removes can remain in:"
+    if keeps_orphans:
+        yield "  the large files of refused pushes, which are orphans: see --delete-orphans"
     for each in copies:
         yield printable(f"  {each.place}: {each.advice}")
     yield "  the comments of pull requests that quote it: delete those, and sweep again"
@@ -224,7 +229,7 @@ def _kept_files(
         return
     files = f"{counted(found['count'], 'large file')} ({decimal_size(found['size'])}) {_ORPHANED}"
     if orphans:
-        yield "To keep the orphans, add --keep-orphans."
+        yield "To keep the orphans, leave out --delete-orphans."
     elif state.get("can_keep_orphans"):
         yield f"It keeps {files}. See --delete-orphans."
     else:

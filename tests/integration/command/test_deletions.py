@@ -40,16 +40,17 @@ async def shown(shell):
 async def test_a_sweep_lists_orphans_and_deletes_them_only_when_asked(tmp_path, capsys):
     async with store(tmp_path, capsys) as shell:
         before = await shown(shell)
-        assert ART.sha256 in (await shell.run(f"repo sweep {APP} --now --dry-run")).out
+        said = await shell.run(f"repo sweep {APP} --now --delete-orphans --dry-run")
+        assert ART.sha256 in said.out
         assert (await shown(shell))["version"] == before["version"]
         assert (
             await shell.rest("GET", f"/repos/{APP}/sweep-preview", token="bob-all")
         ).status == 403
 
-        assert (
-            "keeps 1 large file"
-            in (await shell.run(f"repo sweep {APP} --now --keep-orphans --yes")).err
-        )
+        said = await shell.run(f"repo sweep {APP} --now --yes")
+        assert "keeps 1 large file" in said.err
+        assert "--delete-orphans" in said.out
+        assert (await shell.rest("POST", f"/repos/{APP}/sweep", {"now": True})).ok
         await shell.run(f"repo sweep {APP}")
         assert (await shown(shell))["large_files"] == 1
 
@@ -92,7 +93,9 @@ async def test_a_sweep_that_leaves_a_listed_file_does_not_succeed(tmp_path, caps
     async with store(tmp_path, capsys) as shell:
         assert (
             "may remain"
-            in (await shell.run(f"repo sweep {APP} --now --yes", code=Exit.UNKNOWN)).err
+            in (
+                await shell.run(f"repo sweep {APP} --now --delete-orphans --yes", code=Exit.UNKNOWN)
+            ).err
         )
 
 

@@ -12,6 +12,7 @@ from tests.stateful.rules import refs, repositories, repository_check, rule
 from tests.stateful.scenario import NoEffect, require
 
 DRAFT = "refs/heads/draft"
+EVERYTHING = ("--now", "--delete-orphans")
 
 
 @rule(2, writes=True)
@@ -53,13 +54,13 @@ def sweep_as_previewed(s, options=None):
     name, repository = s.repository()
     s.attempt(upload_orphan)
     if options is None:
-        options = s.pick(((), ("--now",), ("--now", "--keep-orphans")))
+        options = s.pick(((), ("--now",), EVERYTHING))
         s.attempt(refs.push_large_file)
         s.attempt(refs.force_push)
     count_before = s.read(f"/repos/{name}")["large_files"]
     preview = _sweep(s, name, *options, "--dry-run")
     listed = preview["large_files"]["files"]
-    if options == ("--now",):
+    if options == EVERYTHING:
         listed += preview["orphans"]["files"]
         require(
             set(map(_sha256, repository.orphans)) <= set(listed),
@@ -90,7 +91,7 @@ def sweep_without_commits(s):
     s.must("POST", "/repos", {"repo_id": name})
     s.model.live[name] = Repository(number, {number})
     s.focus = name
-    sweep_as_previewed(s, ("--now",))
+    sweep_as_previewed(s, EVERYTHING)
     repositories.delete_permanently(s, name)
 
 

@@ -51,7 +51,7 @@ def collect_garbage(s, now=None):
         s.attempt(refs.force_push)
     path = f"/repos/{name}/sweep"
     before = _used_bytes(s, name)
-    answer = s.send("POST", path, {"now": now})
+    answer = s.send("POST", path, {"now": now, "delete_orphans": now})
     if not answer.ok:
         require(s.cluster.skewed and s.cluster.stopped, f"{name} was not swept: {answer}")
         raise NoEffect
