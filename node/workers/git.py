@@ -139,6 +139,7 @@ class Git:
         """The exit code of the last command."""
         self.reads_graph = False
         self._folder = folder
+        self._work_tree: Path | None = None
         self._environment = {**os.environ, "GIT_DIR": folder, "GIT_LITERAL_PATHSPECS": "1"}
 
     @cached_property
@@ -159,6 +160,11 @@ class Git:
     def with_variables(self, **variables: str) -> "Git":
         twin = copy(self)
         twin._environment = self._environment | variables
+        return twin
+
+    def in_work_tree(self, git_dir: Path, work_tree: Path) -> "Git":
+        twin = self.with_variables(GIT_DIR=str(git_dir), GIT_WORK_TREE=str(work_tree))
+        twin._work_tree = work_tree
         return twin
 
     def with_graph(self, show: Callable[[], T]) -> T:
@@ -251,6 +257,7 @@ class Git:
             stdout=subprocess.PIPE,
             stderr=errors,
             env=_allowing_graph(self._environment) if self.reads_graph else self._environment,
+            cwd=self._work_tree,
             bufsize=0,
         )
 

@@ -106,7 +106,8 @@ class DiskObjects:
     @property
     def git_environment(self) -> Mapping[str, str]:
         """The environment for the git processes that serve web pages."""
-        return self._git.environment({}, {})
+        # Git 2.43 to 2.45 would let the default branch's attributes hide lines of any diff.
+        return self._git.environment({"attr.tree": ""}, {})
 
     @property
     def git_seconds(self) -> Mapping[str, Histogram]:

@@ -11,11 +11,21 @@ from dulwich.object_format import get_object_format
 from dulwich.objects import S_ISGITLINK, Commit, ShaFile, Tree
 
 from node.workers.git import Git, Unreadable
+from node.workers.objects import attributes
 from node.workers.objects.builder import Builder
 from node.workers.objects.calls import Refused
 
 CONFLICTS_SHOWN = 10
 _NOBODY = "gitquorum <> 0 +0000"
+_SETTINGS = b"""\
+[merge]
+\trenames = true
+\trenameLimit = 7000
+\tdirectoryRenames = conflict
+\tconflictStyle = merge
+\trenormalize = false
+"""
+"""The defaults of git 2.38 to 2.56. A node whose git has others must still merge the same way."""
 
 
 class Merged(NamedTuple):
@@ -37,10 +47,12 @@ class Scratch:
         self._folder = folder
 
     def merge(self, ours: str, theirs: str) -> Merged:
-        """Merges two commits as ``git merge`` would. Raises ``Refused`` if git is too old."""
+        """Merges two commits as ``git merge`` would in a new clone that has checked out ``ours``.
+        Raises ``Refused`` if git is too old."""
         words = ("merge-tree", "--write-tree", "--name-only", "--no-messages", "-z", ours, theirs)
         try:
-            output = self.git.output(*words, may_find_nothing=True)
+            with self._checkout(ours, theirs) as git:
+                output = git.output(*words, may_find_nothing=True)
         except Unreadable as error:
             if str(error).startswith("usage:"):
                 raise Refused(
@@ -48,11 +60,25 @@ class Scratch:
                 ) from error
             raise
         tree, *conflicts = output.decode(errors="replace").rstrip("\0").split("\0")
-        if not self.git.exit_code:
+        if not git.exit_code:
             return Merged(tree)
         # The list may be empty, because git names no file for some folder rename conflicts.
         paths = ", ".join(conflicts[:CONFLICTS_SHOWN])
         return Merged("", f"Merge conflict: {paths}".removesuffix(": "), conflicts, tree)
+
+    @contextmanager
+    def _checkout(self, ours: str, theirs: str) -> Iterator[Git]:
+        """Yields a git with the attributes of ``ours``. It has a git directory of its own, so no
+        file of this node's copy of the repository can change the result."""
+        with TemporaryDirectory(dir=self._folder) as folder:
+            git_dir = Path(folder)
+            (git_dir / "refs").mkdir()
+            (git_dir / "HEAD").write_text("ref: refs/heads/main\n")
+            (git_dir / "config").write_bytes(self.git.object_format.config_section + _SETTINGS)
+            work_tree = git_dir / "work"
+            work_tree.mkdir()
+            attributes.check_out(self.git, ours, theirs, work_tree)
+            yield self.git.in_work_tree(git_dir, work_tree)
 
     def apply(self, onto: str, old: str, new: str) -> Merged:
         """Applies the difference between the trees ``old`` and ``new`` to the tree ``onto``.
