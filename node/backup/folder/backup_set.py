@@ -203,6 +203,8 @@ class Backup:
     with_keys: bool = False
     keys_file: str = ""
     """The SHA-256 of the saved keys, unless they are in ``keys.json``."""
+    scheduled: bool | None = None
+    """Whether a schedule has made the backup. ``None`` in the backups of 0.9.0 and earlier."""
     counted: tuple[int, str] | None = field(default=None, compare=False)
     """The number of repositories and ``contents``, so that a listing need not read the tables."""
 
@@ -246,6 +248,7 @@ class Summary:
     unconfirmed_rights: list[RepoId]
     cluster_id: str
     with_keys: bool
+    scheduled: bool | None = None
 
     @property
     def is_complete(self) -> bool:
@@ -394,6 +397,7 @@ class BackupSet:
             unconfirmed_rights=named.unconfirmed,
             cluster_id=manifest.cluster_id,
             with_keys=manifest.with_keys,
+            scheduled=manifest.scheduled,
         )
 
     def backup(self, number: int) -> Backup:
