@@ -63,6 +63,14 @@ class ObjectReader(Protocol):
         Returns false if git cannot tell."""
         ...
 
+    async def reached(
+        self, register: Register, names: Collection[str], roots: Collection[Oid]
+    ) -> Mapping[str, bool]:
+        """Tells for each name whether ``roots`` reach its object. Names are full or abbreviated
+        IDs, and those of no object or of several are left out. A root may be missing.
+        Raises ``NodeError``."""
+        ...
+
     async def size_bytes(self, name: str) -> int:
         """Disk usage of a repository."""
         ...

@@ -38,6 +38,16 @@ class Reach:
     """The large files that have any pointer."""
 
 
+@dataclass(frozen=True, slots=True)
+class Surplus:
+    """What a repository stores beyond the objects that some roots reach."""
+
+    packs: AbstractSet[PackRef] = frozenset()
+    """The packs that have at least one unreachable object."""
+    files: AbstractSet[Digest] = frozenset()
+    """The large files that have pointers, but only unreachable ones."""
+
+
 class Repacker(Protocol):
     """Runs at most one job and one build of an index at a time, at lowest priority (K8).
     Raises ``PackRefused``/``StorageError``."""
@@ -61,6 +71,28 @@ class Repacker(Protocol):
     ) -> PackRef:
         """Like ``join``, but omits objects that are unreachable from ``roots`` or already stored in
         the ``without`` packs."""
+        ...
+
+    async def surplus(
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        roots: Collection[Oid],
+        *,
+        with_files: bool = False,
+    ) -> Surplus:
+        """Compares the packs with what ``roots`` reach, without waiting for other jobs.
+        ``Surplus.files`` is empty unless ``with_files`` is set."""
+        ...
+
+    async def extract(
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        roots: Collection[Oid],
+        without: Collection[PackRef],
+    ) -> PackRef:
+        """Like ``collect``, but for a waiting client: does not wait for other jobs."""
         ...
 
     async def check_collected(self, retained: PackRef, roots: Collection[Oid]) -> None:

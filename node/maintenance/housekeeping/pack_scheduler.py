@@ -1,6 +1,7 @@
 """Decides when this node repacks a repository (``repack.py``) or collects its garbage
 (``garbage_collection.py``), and when it checks for obsolete packs and renews its indexes
-(``obsolete_packs.py``).
+(``obsolete_packs.py``). It also has each fork checked (``fork_cleanup.py``), after a start and
+after a thorough scrub.
 
 Applied changes and the scrub trigger the work. The node that decided the triggering change runs the
 job. If it does not, the others step in much later, one by one. A node runs one job at a time, and
@@ -19,6 +20,7 @@ from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
 from node.common.tasks import Tasks
+from node.maintenance.housekeeping.fork_cleanup import ForkCleanup
 from node.maintenance.housekeeping.garbage_collection import GarbageCollector
 from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval, RemovalDeferred
 from node.maintenance.housekeeping.pack_replacement import Interrupted, PackReplacement
@@ -96,6 +98,7 @@ class PackScheduler:
         self._replacing = replacing
         self._repack_job = RepackJob(env.clock, replacing)
         self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
+        self._fork_cleanup = ForkCleanup(env, storage, cluster.peers, replacing)
         self._tasks = tasks
         config = env.config
         obsolete_packs = storage.store.obsolete_packs
@@ -112,6 +115,8 @@ class PackScheduler:
         self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
         """Candidates for garbage collection.
         These have the lowest priority, because a thorough scrub can suggest thousands."""
+        self._forks = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        """The forks that are yet to be checked."""
         self._collected: set[RepoId] = set()
         """Collected repositories whose small packs may still be in the journal's files."""
         self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
@@ -125,9 +130,11 @@ class PackScheduler:
         moves.wanted = self._removal is not None
         if self._removal is not None:
             await self._resume(self._removal)
+            async for fork in self._fork_cleanup.forks():
+                self._forks[fork] = _Plan(self._env.clock.now(), quiet=False)
         while self._removal is not None:
             planned = self._plans or self._collections or self._suggested or self._obsolete_at
-            if not (planned or self._rounds or self._working):
+            if not (planned or self._forks or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.drain()
@@ -137,6 +144,7 @@ class PackScheduler:
                 self._replacing.moved(move.register)
                 self._plan(move)
                 self._plan_collection(move)
+                await self._plan_cleanup(move)
                 await self._plan_removal(move, self._removal)
             if self._replicas.open:
                 self._begin(self._removal)
@@ -239,6 +247,10 @@ class PackScheduler:
             if preferred(repository, register.voters, alive) == self._env.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
+    async def _plan_cleanup(self, move: DirtyEntry) -> None:
+        if move.walked and await self._fork_cleanup.parent_of(move.register):
+            self._forks[move.register.repository] = _Plan(self._env.clock.now(), quiet=False)
+
     async def _renew_copies(self) -> None:
         # On failure, the broker's message copies are renewed at the next connection.
         with suppress(TransportError):
@@ -289,7 +301,11 @@ class PackScheduler:
             return
         for message in self._receiving:
             self._postpone(message)
-        due = _first(due_at, self._plans, self._collections) or _first(due_at, self._suggested)
+        due = (
+            _first(due_at, self._plans, self._collections)
+            or _first(due_at, self._forks)
+            or _first(due_at, self._suggested)
+        )
         if due:
             self._working = True
             self._tasks.spawn(self._work(*due))
@@ -312,6 +328,8 @@ class PackScheduler:
             elif plans is self._collections and register.marked_packs:
                 with self._report.packing(repository, collects=True):
                     await self._collector.collect(register)
+            elif plans is self._forks and register.exists:
+                await self._fork_cleanup.clean(register)
             elif plans is self._suggested and register.exists and not register.marked_packs:
                 await self._collector.consider(register)
             done = True

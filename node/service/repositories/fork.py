@@ -1,16 +1,17 @@
-"""Forks a repository in four steps. The fork is filled by ordinary changes, whose packs and large
-files are already on disk.
+"""Forks a repository in four steps. The fork is filled by ordinary changes.
+
+A fork gets only the objects that the copied refs reach, and so none of its parent's pull requests,
+releases or removed commits. It shares each pack that holds nothing else. The rest of its objects go
+into one new pack.
 
 1. Create the fork. Its first change records the parent, so that a retry can recognize the fork.
 2. Add the large files, by name only.
-3. Hard-link the packs on each node. All packs are added with the first refs, because their objects
-   refer to each other.
+3. Hard-link the shared packs on each node, and copy the new one. All packs are added with the first
+   refs, because their objects refer to each other.
 4. Write the refs. The default branch comes last, and marks the fork as finished.
-
-Forking requires ``WRITE`` on the parent, because packs also hold unreachable commits, which the
-fork's owner could then access.
 """
 
+import asyncio
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
@@ -21,10 +22,13 @@ from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved
 from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.maintenance.housekeeping.fork_cleanup import forked_roots
 from node.peers.catalog import Catalog
 from node.ports.errors import (
     AccessRefused,
+    DiskFull,
     HistorySkipped,
+    NodeError,
     ReadUnavailable,
     RepositoryAbsent,
     RepositoryIncomplete,
@@ -43,8 +47,8 @@ from node.protocol.model.change import (
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
-from node.protocol.model.register import Register
-from node.protocol.repack import size_of
+from node.protocol.model.register import ListedPack, Register
+from node.protocol.repack import is_empty, size_of
 from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
@@ -153,24 +157,17 @@ class Forks:
             AsyncExitStack() as stack,
         ):
             await require_local(source.key)
-            parent = await self.reads.read(source, Consistency.LINEARIZABLE)
-            incomplete = why_incomplete(parent)
-            if incomplete:
-                raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
-            if len(parent.packs) > PACKS_PER_REQUEST_MAX:
-                raise ReadUnavailable(
-                    f"cannot fork {source}: it has over {PACKS_PER_REQUEST_MAX} packs; "
-                    "try again after a repack"
-                )
+            parent, inherited = await self._read_parent(source)
             if await self._storage.store.files.lacking(
-                [each.file for each in parent.files.values() if not each.file.upload]
+                [each.file for each in inherited.files.values() if not each.file.upload]
             ):
                 raise ReadUnavailable(
                     f"this node lacks large files of {source}; use another node, or ask an operator"
                 )
             # An earlier try may have stored part of the fork.
             if self._quotas.limits(name.owner_id):
-                lacking_bytes = max(0, stored_bytes(parent) - await self._quotas.count(name.key))
+                counted_bytes = await self._quotas.count(name.key)
+                lacking_bytes = max(0, stored_bytes(inherited) - counted_bytes)
                 stack.enter_context(await self._quotas.reserve(name.owner_id, lacking_bytes))
             created = await self._names.create(
                 name, by=by, head=parent.head, key=key, parent=parent
@@ -196,7 +193,7 @@ class Forks:
                     return Forked(
                         taken if created.kind is OutcomeKind.COMMITTED else created, parent
                     )
-                filling = _Filling(self._env, self, parent, fork, admit)
+                filling = _Filling(self._env, self, inherited, fork, admit)
                 try:
                     filled = await filling.run() or created
                     return Forked(
@@ -206,10 +203,57 @@ class Forks:
                     failed = error.outcome
                 if failed.kind is OutcomeKind.UNKNOWN:
                     break
-                parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+                parent, inherited = await self._read_parent(source)
         reason = f"{failed.reason}; {name} exists but is unfinished: repeat the request to resume"
         kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
         return Forked(replace(failed, kind=kind, reason=reason), parent)
+
+    async def _read_parent(self, source: RepositoryName) -> tuple[Register, Register]:
+        """Returns the parent, and the parent with only the packs and large files that a fork gets.
+        Raises ``ReadRefused``."""
+        for _ in range(TRIES):
+            parent = await self.reads.read(source, Consistency.LINEARIZABLE)
+            incomplete = why_incomplete(parent)
+            if incomplete:
+                raise RepositoryIncomplete(f"{source} cannot be forked: {incomplete}")
+            if len(parent.packs) > PACKS_PER_REQUEST_MAX:
+                raise ReadUnavailable(
+                    f"cannot fork {source}: it has over {PACKS_PER_REQUEST_MAX} packs; "
+                    "try again after a repack"
+                )
+            try:
+                return parent, await self._without_surplus(parent)
+            except NodeError as error:
+                failure = error.sentence
+        raise ReadUnavailable(f"cannot fork {source}: {failure}; try again, or use another node")
+
+    async def _without_surplus(self, parent: Register) -> Register:
+        """Stages the new pack, if one is needed."""
+        store = self._storage.store
+        if store.repacker is None:
+            return parent
+        replica = await self.replicas.get(parent.repository)
+        await replica.write_out(parent.position.version, patient=True)
+        packs = parent.needs(0).packs
+        roots = await asyncio.to_thread(forked_roots, parent)
+        surplus = await store.repacker.surplus(
+            parent.name, packs, roots, with_files=bool(parent.files)
+        )
+        changed: dict[str, ListedPack | None] = {pack.name: None for pack in surplus.packs}
+        if surplus.packs and roots:
+            left_bytes = store.free_bytes() - sum(map(size_of, surplus.packs))
+            if left_bytes < self._env.config.free_bytes_min:
+                raise DiskFull("there is not enough free disk space")
+            shared = set(packs) - surplus.packs
+            rest = await store.repacker.extract(parent.name, packs, roots, shared)
+            if not is_empty(rest):
+                changed[rest.name] = ListedPack(rest, parent.position.version)
+        left_out = [name for name in surplus.files if name in parent.files]
+        return replace(
+            parent,
+            packs=parent.packs.changed(changed),
+            files=parent.files.changed(dict.fromkeys(left_out)),
+        )
 
     async def _unfinished(
         self, name: RepositoryName, parent: Register

@@ -18,7 +18,7 @@ from typing import TypeVar
 
 from node.ports.errors import PackRefused
 from node.ports.object_checker import INDEX_OVER_PACKS, PART_INDEX
-from node.ports.packing import NextPiece, Reach
+from node.ports.packing import NextPiece, Reach, Surplus
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.metadata_refs import PULLS_PREFIX
@@ -34,6 +34,7 @@ from node.storage.git.packs.multi_pack_index import (
 )
 from node.storage.git.packs.pack_files import pack_base
 from node.storage.git.packs.packfile import MalformedPack, Pack, describe, verify_files
+from node.storage.git.packs.reachability import surplus_of
 from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import UNPROPOSED_S, DiskStage
 from node.storage.git.process import Git
@@ -76,6 +77,34 @@ class DiskRepacker:
         without: Collection[PackRef] = (),
     ) -> PackRef:
         return await self._make(name, packs, "--revs", roots, without)
+
+    async def surplus(
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        roots: Collection[Oid],
+        *,
+        with_files: bool = False,
+    ) -> Surplus:
+        def compare(scratch: ScratchRepository) -> Surplus:
+            repository = self._repositories.locations.need(name)
+            try:
+                return surplus_of(scratch, repository, packs, roots, with_files)
+            except MalformedPack as error:
+                raise PackRefused(f"cannot read a pack: {error}") from error
+
+        if not packs:
+            return Surplus()
+        return await self._at_once(packs[0].object_format, compare)
+
+    async def extract(
+        self,
+        name: str,
+        packs: Sequence[PackRef],
+        roots: Collection[Oid],
+        without: Collection[PackRef],
+    ) -> PackRef:
+        return await self._make(name, packs, "--revs", roots, without, is_awaited=True)
 
     async def check(self, name: str, joined: PackRef, replaced: Sequence[PackRef]) -> None:
         def flaw(scratch: ScratchRepository, base: str) -> str:
@@ -128,7 +157,7 @@ class DiskRepacker:
             return pieces.next_piece(scratch, need(source), need(target), tips, known, bytes_max)
 
         object_format = ObjectFormat.of(next(iter(tips)))
-        return await in_scratch(self._git, self._quarantine, object_format, REPORT_NICE, find)
+        return await self._at_once(object_format, find)
 
     async def pointed_to(
         self, name: str, packs: Sequence[PackRef], staged: Sequence[PackRef]
@@ -172,9 +201,7 @@ class DiskRepacker:
 
         await self._git.threads.run(read_tiny)
         if larger:
-            await in_scratch(
-                self._git, self._quarantine, packs[0].object_format, REPORT_NICE, search
-            )
+            await self._at_once(packs[0].object_format, search)
         return named
 
     async def reached_bytes(self, name: str, roots: Collection[Oid]) -> int:
@@ -199,9 +226,7 @@ class DiskRepacker:
 
         if not packs:
             return Reach()
-        return await in_scratch(
-            self._git, self._quarantine, packs[0].object_format, REPORT_NICE, walk
-        )
+        return await self._at_once(packs[0].object_format, walk)
 
     async def in_bitmap(self, name: str) -> AbstractSet[str]:
         def named() -> set[str]:
@@ -260,6 +285,12 @@ class DiskRepacker:
         async with self._turn:
             return await in_scratch(self._git, self._quarantine, object_format, NICE, work)
 
+    async def _at_once(
+        self, object_format: ObjectFormat, work: Callable[[ScratchRepository], T]
+    ) -> T:
+        """Runs a job for a waiting client. The caller limits the number of such jobs."""
+        return await in_scratch(self._git, self._quarantine, object_format, REPORT_NICE, work)
+
     async def _make(
         self,
         name: str,
@@ -267,6 +298,8 @@ class DiskRepacker:
         mode: str,
         lines: Iterable[str],
         without: Collection[PackRef] = (),
+        *,
+        is_awaited: bool = False,
     ) -> PackRef:
         staged: list[PackRef] = []
 
@@ -293,8 +326,9 @@ class DiskRepacker:
             staged.append(made)
             return made
 
+        run = self._at_once if is_awaited else self._in_turn
         try:
-            made = await self._in_turn(packs[0].object_format, make)
+            made = await run(packs[0].object_format, make)
         finally:
             for pack in staged:  # this also runs if the job was interrupted just before it finished
                 self._stage.keep(pack.sha256, UNPROPOSED_S)

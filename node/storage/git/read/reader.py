@@ -12,11 +12,21 @@ from node.ports.object_reader import Export, Log, RemoteArchive
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
+from node.protocol.model.register import Register
+from node.storage.git.locations import QUARANTINE
 from node.storage.git.packs.pack_files import HIDDEN, pack_base
+from node.storage.git.packs.reachability import reached_among
+from node.storage.git.packs.scratch_repository import ScratchRepository, in_scratch
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import Git
 from node.storage.git.read.blobs import read_blobs
-from node.storage.git.read.upload_pack import export, pack_between, safe_protocol, upload_pack
+from node.storage.git.read.upload_pack import (
+    NICE,
+    export,
+    pack_between,
+    safe_protocol,
+    upload_pack,
+)
 from node.storage.git.receive.ancestry import descends
 from node.storage.git.repositories import Repositories
 from node.storage.threads import Threads
@@ -94,6 +104,16 @@ class DiskReader:
             lambda: [self._repositories.locations.need(name) for name in (first, second)]
         )
         return bool(await descends(self._git, one, str(other / "objects"), ancestor, commit))
+
+    async def reached(
+        self, register: Register, names: Collection[str], roots: Collection[Oid]
+    ) -> Mapping[str, bool]:
+        def walk(scratch: ScratchRepository) -> Mapping[str, bool]:
+            repository = self._repositories.locations.need(register.name)
+            return reached_among(scratch, repository, names, roots)
+
+        quarantine = self._git.home.with_name(QUARANTINE)
+        return await in_scratch(self._git, quarantine, register.object_format, NICE, walk)
 
     async def size_bytes(self, name: str) -> int:
         return await self._threads.run(self._repositories.locations.size_bytes, name)
