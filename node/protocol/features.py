@@ -88,6 +88,7 @@ class Feature(Enum):
     KEPT_COMMITS = 9, "pull requests that keep their commits"
     IMPORTED_SETTINGS = 9, "remembering which settings and rules an import has written"
     OUTPOST_PUSHERS = 9, "recording every pusher when an outpost sends several pushes as one"
+    MERGED_TITLES = 9, "keeping the title with which a pull request was merged"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
