@@ -2,6 +2,7 @@
 cluster's own CA."""
 
 import os
+from contextlib import suppress
 
 import typer
 
@@ -22,5 +23,8 @@ def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:
     )
     context.obj = Settings(home, CredentialStore(home, prefers_token=prefers_token), named)
     context.with_resource(acting_with(context.obj.wallet))
+    if os.path.isfile(home.file) and home.node_folders:
+        with suppress(OSError):  # a folder of 0.9.0 lacks the file, and this user may only read it
+            home.keep_out_of_git()
     if os.path.isfile(home.folder / "ca.pem"):
         context.with_resource(trust.trusting_own(home.folder / "ca.pem", home.has_node))

@@ -21,6 +21,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
+from node.storage.gitignore import ignore_folder
 
 
 class SnapshotExport(NamedTuple):
@@ -47,6 +48,7 @@ def export_by_id(
         register = found[0]
         reporter.progress(f"saving version {register.position.version} of {name}")
         _save_objects(source, register, files, target)
+        ignore_folder(target)
         _save_large_files(source, register, files, target)
     copy = LocalRepository(target)
     lacking = {

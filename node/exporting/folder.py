@@ -22,6 +22,7 @@ from node.client.progress import Reporter
 from node.common.platform.locks import holding
 from node.protocol.model.names import RepositoryName
 from node.storage.files import fsync, remove_tree
+from node.storage.gitignore import ignore_folder
 
 MARKER = ".gitquorum-mirror"
 IDENTITY = "gitquorum-identity"
@@ -100,6 +101,7 @@ def opened(path: Path, reporter: Reporter) -> Iterator[MirrorFolder]:
     # The folder will hold private repositories.
     path.mkdir(mode=0o700, parents=True, exist_ok=True)
     marker.mkdir(exist_ok=True)
+    ignore_folder(path)
     busy = CommandError(f"another command is writing {path}; wait until it has finished")
     with holding(marker, busy):
         yield MirrorFolder(path, reporter)

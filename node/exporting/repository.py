@@ -15,6 +15,7 @@ from node.exporting.large_files import Downloads, Lack, committed_files
 from node.exporting.pulls import save_pulls
 from node.exporting.releases import list_releases, save_releases
 from node.protocol.model.names import RepositoryName
+from node.storage.gitignore import ignore_folder
 
 
 class Export(NamedTuple):
@@ -44,6 +45,7 @@ def export_repository(
         if found.ok:
             bare.follow_format(copy, found.body_as(Repository))
         bare.fetch(source, copy)
+    ignore_folder(target)
     stored = get(url, path_of(repository), local=local).require(
         f"{target} may lack large files", Repository
     )

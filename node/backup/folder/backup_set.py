@@ -58,10 +58,11 @@ from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.read.incomplete import unfinished_command
 from node.service.repositories.snapshot_reports import Signers
+from node.storage import gitignore
 
 KEYS = "keys.json"
 SECRET_CHECK = "secret-check"
-OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix)
+OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix, gitignore.NAME)
 """All that a backup folder may contain at its top level."""
 FORMAT_MAX = 6
 READS_AT_ONCE = 8

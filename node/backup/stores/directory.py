@@ -12,6 +12,7 @@ from node.client.errors import CommandError, Exit
 from node.common.platform.locks import holding
 from node.common.platform.users import is_root
 from node.storage.files import fsync
+from node.storage.gitignore import ignore_folder
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME
 
 FOLDERS = ("backups", "files", "partial")
@@ -41,6 +42,8 @@ class DirectoryStore:
         if create:
             self._path.mkdir(0o700, parents=True, exist_ok=True)
         with self._locked(marker, create=create, alone=alone):
+            if create:
+                ignore_folder(self._path)
             for name in FOLDERS if create else ():
                 (self._path / name).mkdir(0o700, exist_ok=True)
             if alone:

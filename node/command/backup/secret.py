@@ -10,6 +10,7 @@ from node.backup import new_secret
 from node.client.errors import CommandError, Exit
 from node.command.output import Output
 from node.storage.files import fsync
+from node.storage.gitignore import ignore_file
 
 COMMENT = "# The secret of gitquorum's backups. Nobody can restore them without it.\n"
 
@@ -28,6 +29,7 @@ def create(
         raise CommandError(f"{file} cannot be created: {error.strerror}") from error
     try:
         with os.fdopen(descriptor, "w") as opened:
+            ignore_file(file)
             opened.write(f"{COMMENT}{new_secret()}\n")
         fsync(file)
         fsync(file.parent)

@@ -1,6 +1,7 @@
 """``gitquorum init --helm``: generates the keys and values that the Helm chart needs.
 
     RELEASE-helm/
+      .gitignore     keeps the folder out of a surrounding Git repository
       values.json    the public keys, and the number of founders
       keys/          the content of the Secret
       removed/       the private keys of removed nodes, in case ``--removed`` was a mistake
@@ -28,6 +29,7 @@ from node.common.text.shell import quoted
 from node.config import Member
 from node.crypto.keys import public_text, read_private, write_private
 from node.storage.files import write_private_text
+from node.storage.gitignore import ignore_folder
 
 PODS_MAX = 30
 _TARGET = re.compile(r"([a-z0-9](?:[a-z0-9-]{0,61}[a-z0-9])?)/([a-z](?:[a-z0-9-]{0,26}[a-z0-9])?)")
@@ -97,6 +99,7 @@ def init_helm(
         _write(values, draft, release, pods, hosts)
         draft.rename(folder)
     else:
+        ignore_folder(folder)
         for ordinal in vacated:
             pod = f"{release}-{ordinal}"
             _replace_node(values, folder, pod, ordinal)
@@ -139,6 +142,7 @@ def _begin(folder: Path) -> Path:
     if draft.exists():
         shutil.rmtree(draft)
     draft.mkdir(mode=0o700)
+    ignore_folder(draft)
     (draft / "keys").mkdir()
     shared_keys.complete([draft / "keys"])
     authority.create(draft / "keys")

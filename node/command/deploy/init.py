@@ -10,6 +10,7 @@ import typer
 
 from node.client.errors import CommandError, Exit
 from node.command.deploy.compose import ComposeOptions, init_compose
+from node.command.deploy.earlier_folders import ignore_earlier_folders
 from node.command.deploy.helm import init_helm
 from node.command.deploy.machines import init_machines
 from node.command.local.down import confirm_purge
@@ -127,6 +128,7 @@ def init(
         raise CommandError("--alert-to needs --observability", Exit.USAGE)
     if given.removed and given.helm is None:
         raise CommandError("--removed needs --helm", Exit.USAGE)
+    ignore_earlier_folders(Path.cwd())
     if given.helm is not None:
         if given.compose or given.force or given.observability or given.broker_cluster:
             raise CommandError(
@@ -157,6 +159,8 @@ def init(
         if isinstance(home, BesideService) and not home.exists:
             home = MachineNode()
         with as_owner_of(home.folder) if isinstance(home, MachineNode) else nullcontext():
+            if home.config.is_file():
+                home.keep_out_of_git()
             made = init_observability(home, receiver, output)
     elif given.url:
         made = init_machines(Path.cwd(), given.url, given.cluster, output)

@@ -44,6 +44,7 @@ from node.crypto.keys import KeyRefused, public_text, read_private, write_privat
 from node.membership.welcome import OWN_USER, shares_host
 from node.protocol.levels import HIGHEST
 from node.storage.files import fsync, write_private_text
+from node.storage.gitignore import ignore_folder
 
 TIMEOUT_S = 30.0
 
@@ -72,6 +73,7 @@ def join(
         place.config.exists() and not is_invited(place, parsed)
     ):
         raise CommandError(f"{folder} already contains a node; choose another folder with --folder")
+    ignore_folder(folder)
     url = redeem(place, parsed, output, "gitquorum node join")
     start = "\n  ".join(["start it as root with:", *start_commands(folder)])
     output.result(

@@ -2,6 +2,7 @@
 configuration and systemd unit.
 
     git1.example.org/        mode 0700
+      .gitignore             keeps the folder out of a surrounding Git repository
       node.toml              its configuration, which names all nodes
       key.pem                its private key
       hook.key  ssh.key      the webhook key and the SSH host keys, the same in all folders
@@ -33,6 +34,7 @@ from node.config import Member
 from node.crypto.keys import write_private
 from node.net.listeners import ALL, ALL_IPV4
 from node.storage.files import write_private_text
+from node.storage.gitignore import ignore_folder
 
 PROGRAM = "/opt/gitquorum/bin/gitquorum"
 UNIT_FILE = "gitquorum.service"
@@ -73,6 +75,7 @@ def init_machines(
     keys = []
     for folder in folders:
         folder.mkdir(mode=0o700)
+        ignore_folder(folder)
         keys.append(write_private(folder / "key.pem"))
     shared_keys.complete(folders)
     authority.create(*folders)

@@ -7,6 +7,7 @@ import typer
 
 from node.command.output import Output
 from node.crypto.keys import write_private
+from node.storage.gitignore import ignore_file
 
 
 def node_key(
@@ -17,4 +18,5 @@ def node_key(
 ) -> None:
     """Generate a private key for a node, and print its public key."""
     public = write_private(file)
+    ignore_file(file)
     output.result({"file": str(file), "public_key": public}, public)

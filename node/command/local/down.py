@@ -6,6 +6,7 @@ package creates are removed, never the whole folder: ``--directory`` may name a 
 files in it.
 """
 
+import os
 import shutil
 from collections.abc import Callable
 from typing import Annotated, Any
@@ -15,7 +16,7 @@ import typer
 from node.access.records import ACCESS_REPOSITORY
 from node.client.errors import CommandError, Exit
 from node.command.local import brokers, link, processes
-from node.command.local.home import Cluster, Home
+from node.command.local.home import IGNORED, Cluster, Home
 from node.command.machine_node import BesideService
 from node.command.observability import programs
 from node.command.options import Confirm
@@ -23,6 +24,7 @@ from node.command.output import Output
 from node.command.previews import DryRun, show_dry_run
 from node.command.setup import service
 from node.common.text.wording import counted
+from node.storage import gitignore
 from node.storage.reset import former_data
 from node.storage.volumes import remove_node_folder
 
@@ -156,6 +158,8 @@ def _remove(home: Home) -> None:
     ):
         (home.folder / f"{name}.new").unlink(missing_ok=True)
         (home.folder / name).unlink(missing_ok=True)
+    if set(os.listdir(home.folder)) == {"lock", gitignore.NAME}:
+        gitignore.remove_if_only(home.folder, *IGNORED)
     (home.folder / "lock").unlink(missing_ok=True)
     if not any(home.folder.iterdir()):
         home.folder.rmdir()

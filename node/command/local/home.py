@@ -1,6 +1,7 @@
 """The ``.gitquorum/`` folder: all files of a local cluster. This module starts and ends no process.
 
     .gitquorum/                 mode 0700: it holds private keys and broker passwords
+      .gitignore                keeps these files out of a surrounding Git repository
       cluster.json              nodes, ports, the broker that was chosen, and the first account
       cluster.json.unfinished   replaces it while the cluster is created or deleted, and marks the
                                 nodes' folders as invalid
@@ -47,6 +48,7 @@ from node.common.platform.locks import try_lock
 from node.common.text.files import InvalidFile, read_json, read_toml
 from node.common.text.hosts import url_host
 from node.common.text.shell import quoted
+from node.storage import gitignore
 from node.storage.files import write_private_text
 
 FOLDER = ".gitquorum"
@@ -57,6 +59,27 @@ METRICS_ABOVE = 1000
 """The offset of a node's metrics port from its main port."""
 SSH_ABOVE = 20
 """The offset of a node's SSH port from its main port."""
+
+IGNORED = (
+    "/.gitignore",
+    "/cluster.json*",
+    "/passwords.json*",
+    "/git-credentials*",
+    "/open.html*",
+    "/lock",
+    "/drill.lock",
+    "/prometheus.yml*",
+    "/rules.yml*",
+    "/alertmanager.yml*",
+    "/dashboard.json*",
+    "/observability/",
+    "/broker/",
+    "/link/",
+    "/link.removed/",
+    "/node-[0-9]*",
+)
+"""The cluster's files are named one by one, because ``--directory`` may be a folder that also holds
+the user's own."""
 
 _FORMAT = 1
 
@@ -275,10 +298,18 @@ class Home:
             )
 
     def make(self) -> None:
-        """Creates the folder, without any files.
+        """Creates the folder, with only its ``.gitignore``.
         An existing folder keeps its mode, as each secret file is private anyway."""
         self.folder.parent.mkdir(parents=True, exist_ok=True)
         self.folder.mkdir(mode=0o700, exist_ok=True)
+        self.keep_out_of_git()
+
+    def keep_out_of_git(self) -> None:
+        """Raises ``OSError``."""
+        if self.config.is_file() and not self.exists:
+            gitignore.ignore_folder(self.folder)
+        else:
+            gitignore.ignore(self.folder, *IGNORED)
 
     def local_node(self, node_id: str, port: int, region: str = "") -> ClusterNode:
         return ClusterNode(node_id, port, self.folder / node_id, region=region)
