@@ -39,8 +39,8 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
-from node.service.repositories.sweeps import Sweeps
 from node.service.routing import NodeRouting
+from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
 from node.service.write.quotas import QuotaService

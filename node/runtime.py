@@ -137,6 +137,7 @@ from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.offboarding import Offboarding
 from node.service.pulls.announcements import AnnouncedPulls
+from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.service import pull_service
 from node.service.read.bundles import BundleCache
@@ -150,10 +151,10 @@ from node.service.repositories.fork import Forks
 from node.service.repositories.names import NameService
 from node.service.repositories.owner_renames import OwnerRenames
 from node.service.repositories.snapshots import NodeSnapshots
-from node.service.repositories.sweeps import Sweeps
 from node.service.routing import NodeRouting
 from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk
+from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.outcomes import Outcomes
 from node.service.write.protection import Protector
@@ -309,6 +310,9 @@ class Runtime:
             lambda tags: ignored_settings.log_new(),
         )
         placement.hooks.delivery.subscribe_to_pulls(AnnouncedPulls(self.service.pulls.reader))
+        keeper = self.service.pulls.keeper
+        self.git.pushes.subscribe(keeper.before_push)
+        self.housekeeping.packing.collector.subscribe(keeper.before_collection)
         admin.edits.subscribe_to_removals(admin.cleanup.on_removal)
         placement.hooks.mirrors.read_files_with(self.git.lfs.download)
         self.membership.subscribe_to_losses(admin.mirror_rollbacks.on_loss_accepted)
@@ -965,6 +969,7 @@ class WriteServices:
             history=replication.history,
             old_records=replication.old_records,
             reads=git.reads,
+            contents=git.contents,
             metadata=git.metadata,
             pushes=self.pushes,
             access=access,
@@ -991,6 +996,7 @@ class RepositoryServices:
         git: GitServices,
         admin: Administration,
         housekeeping: Housekeeping,
+        keeper: CommitKeeper,
         access: Access,
     ) -> None:
         env, storage, cluster, activity = base.parts
@@ -1018,6 +1024,8 @@ class RepositoryServices:
             writes=git.writes,
             contents=git.contents,
             replacing=housekeeping.replacing,
+            keeper=keeper,
+            access=access,
         )
         self.snapshots = NodeSnapshots(
             env=env,
@@ -1144,7 +1152,9 @@ def _client_service(
     access = placement.access
     reading = ReadServices(base, replication, repairs, git)
     writing = WriteServices(base, replication, git, access)
-    repositories = RepositoryServices(base, replication, git, admin, housekeeping, access)
+    repositories = RepositoryServices(
+        base, replication, git, admin, housekeeping, writing.pulls.keeper, access
+    )
     managing = AdminServices(base, replication, placement, git, admin, writing.locks)
     cluster = ClusterServices(base, replication, health, git, admin, housekeeping, access)
     return Service(

@@ -10,7 +10,7 @@ from api.problems import problem
 from api.rest.answers import TaggedRoute, answer
 from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Name
-from api.rest.repository_writes import Permanent
+from api.rest.repository_writes import COMMIT_ID, COMMITS_MAX, Permanent
 from api.rest.router import RestRouter
 from node.access.records import SYSTEM
 from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSet, SweepPreview
@@ -23,6 +23,13 @@ from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
 
 Now = Annotated[Literal["true", "false"], Query(description="Keep only what refs reach now.")]
+Commits = Annotated[
+    str,
+    Query(
+        description="Commits with a leaked secret, separated by commas. Implies now.",
+        pattern=f"^({COMMIT_ID}(,{COMMIT_ID}){{0,{COMMITS_MAX - 1}}})?$",
+    ),
+]
 
 
 class PreviewRoutes:
@@ -35,7 +42,12 @@ class PreviewRoutes:
         sweep = documented({200: SweepPreview}, problems)
         deletion = documented({200: DeletionPreview}, problems)
         self.router.add(
-            "GET", f"{one}/sweep-preview", self.sweep, "previewSweep", sweep, query=["now"]
+            "GET",
+            f"{one}/sweep-preview",
+            self.sweep,
+            "previewSweep",
+            sweep,
+            query=["now", "commits"],
         )
         self.router.add(
             "GET",
@@ -46,20 +58,23 @@ class PreviewRoutes:
             query=["permanent"],
         )
 
-    async def sweep(self, name: Name, now: Now = "false") -> Response:
+    async def sweep(self, name: Name, now: Now = "false", commits: Commits = "") -> Response:
         """Show what a sweep would delete.
         The node walks the whole history, which takes long in a large repository."""
         register = await self._service.reads.read(name, Consistency.LINEARIZABLE)
         obstacle = self._service.sweeps.obstacle(register)
         if obstacle:
             raise problem("invalid-request", f"{name} cannot be swept: {obstacle}.")
-        garbage = await self._service.sweeps.garbage(register, now=now == "true")
+        removed = commits.split(",") if commits else []
+        is_now = now == "true" or bool(removed)
+        garbage = await self._service.sweeps.garbage(register, now=is_now, commits=removed)
         shown = SweepPreview(
             repo_id=self._service.access.state.lists.shown(register),
             keeps_from=garbage.keeps_from,
             objects_size=garbage.object_bytes,
             large_files=_file_set(garbage.files),
             orphans=_file_set(garbage.orphans),
+            pull_requests=garbage.pulls,
         )
         return answer(shown)
 

@@ -51,8 +51,14 @@ class EditRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     head: str
 
 
+COMMIT_ID = "[0-9a-fA-F]{7,64}"
+COMMITS_MAX = 100
+_Commit = Annotated[str, msgspec.Meta(pattern=f"^{COMMIT_ID}$")]
+
+
 class SweepRepository(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
     now: bool = False
+    commits: Annotated[tuple[_Commit, ...], msgspec.Meta(max_length=COMMITS_MAX)] = ()
     delete_orphans: bool | msgspec.UnsetType = msgspec.UNSET
 
 
@@ -135,6 +141,15 @@ SWEEP_BODY = {
             "type": "boolean",
             "description": (
                 "Keep only what refs reach now, not what they reached within sweep_days."
+            ),
+        },
+        "commits": {
+            "type": "array",
+            "items": {"type": "string", "pattern": f"^{COMMIT_ID}$"},
+            "maxItems": COMMITS_MAX,
+            "description": (
+                "Commits with a leaked secret. Pull requests give up these commits and their "
+                "descendants. Implies now, and is refused while a ref reaches one of them."
             ),
         },
         "delete_orphans": {
@@ -305,7 +320,11 @@ class RepositoryWriteRoutes:
             raise problem("invalid-request", f"{name} was not swept: {refusal}.")
         orphans = asked.delete_orphans is True
         outcome = await self._service.sweeps.start(
-            name, by=by(request), now=asked.now, orphans=orphans
+            name,
+            by=by(request),
+            now=asked.now or bool(asked.commits),
+            orphans=orphans,
+            commits=asked.commits,
         )
         note(request, outcome)
         match outcome.kind:

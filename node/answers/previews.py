@@ -1,6 +1,6 @@
 """What a sweep or a deletion would remove."""
 
-from typing import Annotated, TypedDict
+from typing import Annotated, NotRequired, TypedDict
 
 from node.answers.common import DIGEST, example
 
@@ -25,6 +25,7 @@ class LargeFileSet(TypedDict):
         "objects_size": 2048,
         "large_files": _FILES,
         "orphans": _FILES,
+        "pull_requests": [12],
     }
 )
 class SweepPreview(TypedDict):
@@ -38,6 +39,9 @@ class SweepPreview(TypedDict):
     ]
     orphans: Annotated[
         LargeFileSet, "The files to which the repository has no pointer. See delete_orphans."
+    ]
+    pull_requests: NotRequired[
+        Annotated[list[int], "The numbers of those that lose their commits. See commits."]
     ]
 
 

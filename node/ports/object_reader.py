@@ -46,7 +46,7 @@ class ObjectReader(Protocol):
         ...
 
     def export(
-        self, name: str, wanted: "Export | RemoteArchive | Log"
+        self, name: str, wanted: "Export | RemoteArchive | Log | CommitList"
     ) -> AsyncGenerator[bytes, None]:
         """Streams an export like ``upload_pack``, and raises the same errors."""
         ...
@@ -108,6 +108,15 @@ class Log:
     """Whether git may use the commit-graph. No right or write may then depend on the log (K5)."""
     walks: bool = True
     """If it is false, the log has only the tips themselves."""
+
+
+@dataclass(frozen=True, slots=True)
+class CommitList:
+    """``git rev-list``: the full IDs of those ``tips`` that are commits, one in a line."""
+
+    tips: Collection[str]
+    after: Oid | None = None
+    """If it is set, the list has this commit's descendants in the history of the tips instead."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,10 +11,10 @@ from node.backup.save.losses import Losses
 from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch
+from node.service import sweeps
 from node.service.admin.mirror_rollbacks import MirrorRollbacks
 from node.service.backups import schedules
 from node.service.lfs.files import LargeFileService
-from node.service.repositories import sweeps
 from node.service.write import client_pushes
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights

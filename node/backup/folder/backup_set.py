@@ -64,7 +64,7 @@ KEYS = "keys.json"
 SECRET_CHECK = "secret-check"
 OWN_NAMES = (*MARKERS, *FOLDERS, KEYS, SECRET_CHECK + Encrypted.suffix, gitignore.NAME)
 """All that a backup folder may contain at its top level."""
-FORMAT_MAX = 6
+FORMAT_MAX = 7
 READS_AT_ONCE = 8
 
 _MANIFEST = re.compile(r"backups/([0-9]{6}|[1-9][0-9]{6,})\.json")
@@ -264,9 +264,11 @@ class _Sealed(msgspec.Struct, forbid_unknown_fields=True, omit_defaults=True):
 
 def format_at(level: int) -> int:
     """Returns the format of the backups of a cluster at this level. Levels 5 and 7 added none.
-    Format 6 has the layout of 5. It stops a program that would not know of its pull requests."""
-    if Feature.PULL_REQUESTS.allowed_at(level):
+    Formats 6 and 7 have the layout of 5. Each stops a program that would misread pull requests."""
+    if Feature.KEPT_COMMITS.allowed_at(level):
         return FORMAT_MAX
+    if Feature.PULL_REQUESTS.allowed_at(level):
+        return 6
     return 5 if Feature.BACKUP_STORES.allowed_at(level) else min(level, 4)
 
 

@@ -32,6 +32,7 @@ from node.backup.prune.retention import complete_copy
 from node.backup.restore.identity import CONTINUING, Identity, Origin, Relation
 from node.backup.restore.omissions import relations
 from node.backup.restore.protection import other_run, unfinished_restore
+from node.backup.restore.pull_commits import unreached_commits
 from node.backup.restore.remainder import Remainder, remainder, temporary, wanted_of
 from node.backup.restore.report import Order, Report
 from node.backup.restore.rights import Rights
@@ -500,6 +501,7 @@ class Rebuild:
             self._reporter.progress(f"{name}: checking and sending {megabytes(size)}")
         metadata = {ref: oid for ref, oid in rest.refs.items() if is_metadata(ref)}
         with objects_of(self._folder, wanted) as objects:
+            unreached = unreached_commits(objects, wanted, self._source.level)
             if created:
                 self._create(key, wanted)
             digest = self._saved_digest(key)
@@ -517,6 +519,8 @@ class Rebuild:
             # Restore statuses and releases first. Otherwise a client could write a new status
             # before the saved one is restored.
             sender.write(metadata, None)
+            if rest.refs:
+                sender.hold(unreached)
             refs = {
                 ref: oid
                 for ref, oid in rest.refs.items()

@@ -96,6 +96,10 @@ class Sender:
         finally:
             scratch.unlink(missing_ok=True)
 
+    def hold(self, oids: Iterable[str]) -> None:
+        """Sends objects that get no lasting ref."""
+        self.write(self._temporary(oids), None)
+
     def mark_incomplete(self) -> None:
         """Marks the repository as incomplete before any data is sent. The marker is a ref that
         points to the empty tree.

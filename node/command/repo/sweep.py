@@ -1,11 +1,13 @@
 """``gitquorum repo sweep``: starts garbage collection and waits for it.
 The nodes continue if the command is interrupted."""
 
+import re
 import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import asdict
 from typing import Annotated
+from urllib.parse import urlencode
 
 import typer
 
@@ -64,6 +66,17 @@ def sweep(
             ),
         ),
     ] = False,
+    commits: Annotated[
+        list[str] | None,
+        typer.Option(
+            "--commit",
+            metavar="ID",
+            help=(
+                "A commit with a leaked secret, which is removed even from the pull requests that "
+                "have it. Implies --now, and can be repeated."
+            ),
+        ),
+    ] = None,
     delete_orphans: Annotated[
         bool | None,
         typer.Option(
@@ -93,6 +106,8 @@ def sweep(
     Does not block pushes."""
     path = f"{path_of(repository_name(name))}/sweep"
     failed = f"{name} was not swept"
+    commits = _checked(commits or [])
+    now = now or bool(commits)
     before = get(url, path).require(failed, SweepState)
     is_old_node = "large_files" not in before  # up to 0.6.0, every sweep deletes orphans
     if is_old_node and delete_orphans is not None:
@@ -111,10 +126,12 @@ def sweep(
 
     preview = None
     # The preview is refused for the same reasons as the sweep, and says which one applies.
-    is_required = dry_run or before.get("can_start") is False
+    is_required = dry_run or bool(commits) or before.get("can_start") is False
     if is_required or before.get("large_files"):
         with output.waiting(f"searching {name} for what the sweep deletes …"):
-            answer = get(url, f"{path}-preview?now={str(now).lower()}", PREVIEW_S)
+            named = {"commits": ",".join(commits)} if commits else {}
+            query = urlencode({"now": str(now).lower(), **named})
+            answer = get(url, f"{path}-preview?{query}", PREVIEW_S)
         preview = preview_in(answer, failed, SweepPreview, required=is_required)
     statement = list(_statement(before, name, preview, now=now, orphans=orphans))
     copies = remaining_copies(url, before["repo_id"]) if now else []
@@ -130,14 +147,15 @@ def sweep(
         raise CommandError(failed)
 
     asked = {"now": now, "delete_orphans": orphans} if states_choice else {"now": now}
+    body = {**asked, "commits": commits} if commits else asked
     check_with = f"gitquorum audit --repo {name} as an operator, or just repeat the sweep"
     marked = settled(
-        write(url, "POST", path, asked, check_with=check_with, timeout_s=START_S), failed, Marked
+        write(url, "POST", path, body, check_with=check_with, timeout_s=START_S), failed, Marked
     )
     size = before["size"]
     since = f"since version {marked['keeps_from']}"
     lately = f"everything that was reachable within {_kept_for(before)} ({since})"
-    kept = "only what branches and tags reach now" if now else lately
+    kept = "only what refs and pull requests reach now" if now else lately
     if size >= LARGE_BYTES:
         slow = f"; nodes pack and check all of its {decimal_size(size)}, which takes minutes"
     else:
@@ -173,12 +191,21 @@ def sweep(
         _check_deleted(preview, deleted, orphans=orphans)
 
 
+def _checked(commits: list[str]) -> list[str]:
+    for commit in commits:
+        if not re.fullmatch("[0-9a-fA-F]{7,64}", commit):
+            problem = f"--commit needs at least 7 digits of a commit's ID, not {commit!r}"
+            raise CommandError(problem, Exit.USAGE)
+    return commits
+
+
 def _warning(copies: list[RemainingCopy], *, keeps_orphans: bool) -> Iterator[str]:
     yield "What the sweep removes can remain in:"
     if keeps_orphans:
         yield "  the large files of refused pushes, which are orphans: see --delete-orphans"
     for each in copies:
         yield printable(f"  {each.place}: {each.advice}")
+    yield "  the commits of pull requests, also closed ones: name the secret's commit with --commit"
     yield "  the comments of pull requests that quote it: delete those, and sweep again"
     yield "  forks, unscheduled backups and clones; a clone can also push it again"
 
@@ -197,6 +224,7 @@ def _statement(
         else f"  {objects}"
     )
     if preview:
+        yield from _pulls(preview.get("pull_requests", []))
         yield from _files(preview["large_files"], _UNREACHABLE)
         if orphans:
             yield from _files(preview["orphans"], _ORPHANED)
@@ -234,6 +262,13 @@ def _kept_files(
         yield f"It keeps {files}. See --delete-orphans."
     else:
         yield f"Until the upgrade is finalized, an older node may also delete {files}."
+
+
+def _pulls(numbers: list[int]) -> Iterator[str]:
+    if numbers:
+        shown = ", ".join(f"#{number}" for number in numbers[:SHOWN_MAX])
+        more = ", and more; see --dry-run --json" if len(numbers) > SHOWN_MAX else ""
+        yield f"  the commits of {counted(len(numbers), 'pull request')}: {shown}{more}"
 
 
 def _files(files: LargeFileSet, which: str) -> Iterator[str]:

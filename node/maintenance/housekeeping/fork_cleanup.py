@@ -9,7 +9,10 @@ from collections.abc import AsyncIterator
 from contextlib import suppress
 from itertools import takewhile
 
-from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
+from node.maintenance.housekeeping.garbage_collection import (
+    GarbageCollector,
+    obstacle_to_collection,
+)
 from node.maintenance.housekeeping.gc_roots import (
     HISTORY_PAGE,
     history_page,
@@ -38,12 +41,18 @@ class ForkCleanup:
     """Finds and cleans this node's forks."""
 
     def __init__(
-        self, env: Environment, storage: Storage, peers: Peers, replacing: PackReplacement
+        self,
+        env: Environment,
+        storage: Storage,
+        peers: Peers,
+        replacing: PackReplacement,
+        collector: GarbageCollector,
     ) -> None:
         self._env = env
         self._storage = storage
         self._peers = peers
         self._replacing = replacing
+        self._collector = collector
 
     async def forks(self) -> AsyncIterator[RepoId]:
         """Yields the forks in the journal. It skips damaged records, which the scrub reports."""
@@ -100,6 +109,7 @@ class ForkCleanup:
         obstacle = obstacle_to_collection(self._env.config, self._storage.store, fork)
         if obstacle:
             raise NotReplaced(obstacle)
+        await self._collector.prepare(fork)
         oldest = await oldest_kept(self._env, self._storage.journal, self._peers, fork)
         # A collection drops no large file that is newer than this version.
         await self._replacing.submit(ChangeKind.MARK, fork, keeps_from=max(oldest, filled))

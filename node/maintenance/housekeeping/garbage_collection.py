@@ -16,7 +16,7 @@ No pack is removed before step 3, so the links between listed objects are never 
 packs is the only record of progress, so any node can continue an interrupted garbage collection.
 """
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import replace
 from functools import partial
@@ -83,6 +83,15 @@ class GarbageCollector:
         self._storage = storage
         self._peers = peers
         self._replacing = replacing
+        self._preparations: list[Callable[[Register], Awaitable[bool]]] = []
+
+    def subscribe(self, prepare: Callable[[Register], Awaitable[bool]]) -> None:
+        self._preparations.append(prepare)
+
+    async def prepare(self, register: Register) -> bool:
+        """Call this before an automatic mark. Returns whether a subscriber has moved any ref."""
+        moved = [await prepare(register) for prepare in self._preparations]
+        return any(moved)
 
     def may_free_enough(self, register: Register) -> bool:
         """Whether the repository is large enough for a garbage collection. This cheap check avoids
@@ -99,8 +108,11 @@ class GarbageCollector:
             self._storage.journal, register, keeps_from, register.position.version
         )
         freed = size - await self._replacing.repacker.reached_bytes(register.name, roots)
-        if freed >= max(FREED_BYTES_MIN, size * self._env.config.sweep_share):
-            await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
+        if freed < max(FREED_BYTES_MIN, size * self._env.config.sweep_share):
+            return
+        if await self.prepare(register):
+            return  # less may be garbage now, and the next scrub measures that
+        await self._replacing.submit(ChangeKind.MARK, register, keeps_from=keeps_from)
 
     async def collect(self, register: Register) -> None:
         """Replaces the marked packs of ``register`` with packs of the retained objects."""

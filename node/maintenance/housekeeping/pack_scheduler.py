@@ -97,8 +97,8 @@ class PackScheduler:
         self._replicas = replicas
         self._replacing = replacing
         self._repack_job = RepackJob(env.clock, replacing)
-        self._collector = GarbageCollector(env, storage, cluster.peers, replacing)
-        self._fork_cleanup = ForkCleanup(env, storage, cluster.peers, replacing)
+        self.collector = GarbageCollector(env, storage, cluster.peers, replacing)
+        self._fork_cleanup = ForkCleanup(env, storage, cluster.peers, replacing, self.collector)
         self._tasks = tasks
         config = env.config
         obsolete_packs = storage.store.obsolete_packs
@@ -190,7 +190,7 @@ class PackScheduler:
 
     async def check(self, sender: NodeId, message: Stage) -> str:
         """Calls ``PackReplacement.check``."""
-        job = self._collector if message.marked else self._repack_job
+        job = self.collector if message.marked else self._repack_job
         with self._report.packing(message.repository, collects=bool(message.marked)):
             return await self._replacing.check(sender, message, job.check)
 
@@ -242,7 +242,7 @@ class PackScheduler:
             size = sum(size_of(each.pack) for each in register.packs.values())
             wait_s = 0 if move.marked else self._patience_s(repository, size)
             self._collections[repository] = _Plan(now + wait_s, quiet=False)
-        elif move.walked and self._collector.may_free_enough(register):
+        elif move.walked and self.collector.may_free_enough(register):
             alive = set(register.voters.nodes) - self._cluster.peers.suspected
             if preferred(repository, register.voters, alive) == self._env.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
@@ -327,11 +327,11 @@ class PackScheduler:
                         await self._repack_job.join(register, packs)
             elif plans is self._collections and register.marked_packs:
                 with self._report.packing(repository, collects=True):
-                    await self._collector.collect(register)
+                    await self.collector.collect(register)
             elif plans is self._forks and register.exists:
                 await self._fork_cleanup.clean(register)
             elif plans is self._suggested and register.exists and not register.marked_packs:
-                await self._collector.consider(register)
+                await self.collector.consider(register)
             done = True
         except Interrupted as why:
             log.info("packing called off", repository=repository, reason=str(why))

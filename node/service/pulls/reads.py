@@ -79,7 +79,8 @@ class PullReader:
     async def get(self, register: Register, number: int) -> Stored:
         """Returns the record with its branches' present tips. Raises ``PullAbsent``."""
         stored = await self.store.get(register, number)
-        return Stored(await self._current(register, stored.pull), stored.comment_oids)
+        pull = await self._current(register, stored.pull)
+        return Stored(pull, stored.comment_oids, stored.kept)
 
     async def _current(self, register: Register, pull: Pull) -> Pull:
         if not pull.is_open:
@@ -160,7 +161,7 @@ class PullReader:
 
     async def head_refs(self, register: Register, prefixes: Sequence[str]) -> dict[RefName, Oid]:
         """Computes ``refs/pull/N/head`` for a client that asks for these prefixes. A closed request
-        must be asked for by its number, because garbage collection may have removed its head, and
+        must be asked for by its number, because its head may have been removed with a secret, and
         a fetch of all would then fail."""
         heads = {
             each.number: tip

@@ -12,6 +12,7 @@ from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
 from node.service.pulls.inbox import Inbox
+from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.merging import Merges
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.pushers import Pushers
@@ -22,6 +23,7 @@ from node.service.pulls.reviews import Reviews
 from node.service.pulls.rule_history import RuleHistory
 from node.service.pulls.store import PullStore
 from node.service.pulls.writes import PullWriter
+from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Reads
 from node.service.write.client_pushes import ClientPushes
 from node.service.write.quotas import QuotaService
@@ -36,6 +38,7 @@ class PullService:
     merges: Merges
     report: ReviewReport
     inbox: Inbox
+    keeper: CommitKeeper
 
 
 def pull_service(
@@ -47,12 +50,13 @@ def pull_service(
     history: HistoryReader,
     old_records: OldRecords,
     reads: Reads,
+    contents: RepositoryContents,
     metadata: MetadataStore,
     pushes: ClientPushes,
     access: Access,
     quotas: QuotaService,
 ) -> PullService:
-    store = PullStore(metadata.loader)
+    store = PullStore(metadata.loader, storage.journal.levels)
     pushers = Pushers(history)
     statuses = RequiredStatuses(reads, metadata, access)
     reader = PullReader(store, pushers, statuses, access)
@@ -66,4 +70,5 @@ def pull_service(
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         inbox=Inbox(storage.journal.levels, cluster, open_pulls, access, reads.limiter),
+        keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store),
     )

@@ -4,15 +4,17 @@
     pulls/open/7        an index of the open requests whose numbers end in this hexadecimal digit
     pulls/closed/3f     an index of the others, which takes them in blocks of consecutive numbers
 
-Everything is a commit whose message holds JSON. An index has its requests as parents, and a request
-its comments. No commit has its predecessor as a parent, so a replaced text is unreachable at once.
+Everything is a commit whose message holds JSON. An index has its requests as parents. A request has
+its comments, and from level 9 also the Git commits that it keeps (``keeper.py``). No commit has its
+predecessor as a parent, so a replaced text is unreachable at once.
+
 Commits are read one by one and on demand, so an operation never reads requests that it does not
 concern, and the open ones are found without the closed ones. An empty index of open requests has no
 ref, so the journal finds the repositories that have any.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Set
 from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
@@ -20,12 +22,15 @@ import msgspec
 
 from node.common.bounded_dict import LruCache
 from node.ports.errors import EditRefused
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.register import Register
 from node.pulls.edits import Edited
 from node.pulls.errors import PullAbsent
+from node.pulls.kept import latest_commits, named_commits
 from node.pulls.records import Comment, Counter, Pull, Summary
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
 from node.service.metadata.loader import Loader
@@ -61,6 +66,16 @@ class Stored:
     pull: Pull
     comment_oids: Sequence[Oid]
     """The commit of each of ``pull.comments``."""
+    kept: Sequence[Oid]
+    """The Git commits that the record keeps reachable."""
+
+
+class Record(NamedTuple):
+    """A record that is to be written. Its fields are those of ``Stored``."""
+
+    pull: Pull
+    comment_oids: Sequence[Oid]
+    kept: Set[Oid]
 
 
 class Prepared(NamedTuple):
@@ -83,11 +98,16 @@ def _ref_of(pull: Pull) -> RefName:
     return open_ref(pull.number) if pull.is_open else closed_ref(pull.number)
 
 
+def tips_of(register: Register, pull: Pull) -> list[Oid]:
+    return _tips(register, (pull.head_ref, pull.base_ref))
+
+
 class PullStore:
     """Methods raise ``NodeError``. The caller checks rights."""
 
-    def __init__(self, loader: Loader) -> None:
+    def __init__(self, loader: Loader, levels: LevelStore) -> None:
         self._loader = loader
+        self._levels = levels
         self._cache = LruCache[Oid, tuple[Any, Sequence[Oid]]](CACHE_BYTES_MAX)
 
     async def counter(self, register: Register) -> Counter:
@@ -115,7 +135,10 @@ class PullStore:
 
     async def load(self, register: Register, entries: Sequence[Entry]) -> list[Stored]:
         records = await self._read(register, [entry.oid for entry in entries], Pull)
-        return [Stored(*record) for record in records]
+        return [
+            Stored(pull, parents[: len(pull.comments)], parents[len(pull.comments) :])
+            for pull, parents in records
+        ]
 
     async def comments(
         self, register: Register, stored: Stored, ids: Collection[int]
@@ -135,22 +158,51 @@ class PullStore:
     ) -> Prepared:
         """Builds the updates that replace a record, a counter or both. Raises ``EditRefused``."""
         writer = _Writer(PackBuilder(register.object_format, now_ms))
-        tips = {}
-        emptied = []
-        if counter:
-            tips[COUNTER_REF] = writer.commit(counter, ())
+        tips = {COUNTER_REF: writer.commit(counter, ())} if counter else {}
+        records = []
         if edited:
-            pull = edited.pull
-            new = Entry(Summary.of(pull), writer.record(before, edited).oid)
-            for ref in {_ref_of(pull), _ref_of(before.pull if before else pull)}:
-                entries = await self.entries(register, [ref])
-                kept = [each for each in entries if each.summary.number != pull.number]
-                if ref == _ref_of(pull):
-                    tips[ref] = writer.index([*kept, new])
-                elif kept or ref in CLOSED_REFS:
-                    tips[ref] = writer.index(kept)
-                else:
-                    emptied.append(ref)
+            kept = self.kept(register, before, edited.pull)
+            records.append(Record(edited.pull, writer.comments(before, edited), kept))
+        former = [_ref_of(before.pull)] if before and edited else []
+        return await self._prepared(register, writer, tips, records, former)
+
+    async def prepare_records(
+        self, register: Register, now_ms: int, records: Sequence[Record]
+    ) -> Prepared:
+        """Builds the updates that replace records, each of which stays open or closed."""
+        writer = _Writer(PackBuilder(register.object_format, now_ms))
+        return await self._prepared(register, writer, {}, records, ())
+
+    def kept(self, register: Register, before: Stored | None, pull: Pull) -> set[Oid]:
+        """Returns the commits that a new version of a record keeps. A garbage collection may be
+        running, so each must be reachable already, or be made by the same write (K3)."""
+        if not self._levels.current.allows(Feature.KEPT_COMMITS):
+            return set()
+        safe = set(tips_of(register, pull))
+        if before:
+            made = latest_commits(pull) - latest_commits(before.pull)
+            safe.update(before.kept, made)
+        return named_commits(pull) & safe
+
+    async def _prepared(
+        self,
+        register: Register,
+        writer: "_Writer",
+        tips: dict[RefName, MetadataCommit],
+        records: Sequence[Record],
+        former: Collection[RefName],
+    ) -> Prepared:
+        """``former`` are the indexes that the records may be leaving."""
+        numbers = {record.pull.number for record in records}
+        emptied = []
+        for ref in {*former, *(_ref_of(record.pull) for record in records)}:
+            present = await self.entries(register, [ref])
+            entries = [each for each in present if each.summary.number not in numbers]
+            entries += [writer.entry(each) for each in records if _ref_of(each.pull) == ref]
+            if entries or ref in CLOSED_REFS:
+                tips[ref] = writer.index(entries)
+            else:
+                emptied.append(ref)
 
         refs = register.refs
         updates = tuple(
@@ -217,13 +269,18 @@ class _Writer:
         self.size_bytes += len(commit.message)
         return commit
 
-    def record(self, before: Stored | None, edited: Edited) -> MetadataCommit:
+    def comments(self, before: Stored | None, edited: Edited) -> list[Oid]:
+        """Makes the commits of the edited comments, and returns those of all comments."""
         oids = {}
         if before:
             ids = (entry.id for entry in before.pull.comments)
             oids = dict(zip(ids, before.comment_oids, strict=True))
         oids |= {comment.id: self.commit(comment, ()).oid for comment in edited.comments}
-        return self.commit(edited.pull, (oids[entry.id] for entry in edited.pull.comments))
+        return [oids[entry.id] for entry in edited.pull.comments]
+
+    def entry(self, record: Record) -> Entry:
+        commit = self.commit(record.pull, (*record.comment_oids, *sorted(record.kept)))
+        return Entry(Summary.of(record.pull), commit.oid)
 
     def index(self, entries: Sequence[Entry]) -> MetadataCommit:
         if len(entries) > INDEXED_MAX:

@@ -22,7 +22,7 @@ The right to push is checked before anything is read from the client; after ``re
 client can prolong; when the push gets a write slot; and every second after that (``queued.py``).
 """
 
-from collections.abc import AsyncIterator, Sequence, Set
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence, Set
 from dataclasses import dataclass, replace
 from functools import partial
 
@@ -77,6 +77,9 @@ BUFFERED_BYTES_MAX = 64 * 1024
 """A pack of up to this size is buffered in full before git reads it, and the upload occupies no
 push slot. A larger pack is streamed to git. This limit does not decide whether a pack is sent to
 peers inline: the size of git's output does (O1)."""
+
+BeforePush = Callable[[RepositoryName, Sequence[RefUpdate]], Awaitable[None]]
+"""Learns of the updates that the rules allow. If it raises ``NodeError``, the push is aborted."""
 
 
 @dataclass(slots=True)
@@ -143,6 +146,10 @@ class Pushes:
         self._quotas = quotas
         self._files = files
         self._usage = usage
+        self._subscribers: list[BeforePush] = []
+
+    def subscribe(self, subscriber: BeforePush) -> None:
+        self._subscribers.append(subscriber)
 
     async def run(self, request: PushRequest, pusher: Pusher) -> Outcome:
         """Runs a push. The sender must already have passed the first access check.
@@ -356,6 +363,8 @@ class Pushes:
         write = self._write_request(push, quarantine)
         push.watch.enter("stage", self._env.clock.now())
         try:
+            for subscriber in self._subscribers:
+                await subscriber(push.request.name, push.updates)
             refused = await self._stage(push, quarantine, write)
         except Busy:
             raise

@@ -9,7 +9,7 @@ from node.client.errors import Exit
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
-from node.service.repositories import sweeps
+from node.service import sweeps
 from tests.support.in_process.runtime import OPERATOR, A, stream
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal

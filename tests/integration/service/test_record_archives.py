@@ -205,7 +205,7 @@ async def test_no_record_is_collected_before_it_is_archived(tmp_path, monkeypatc
         too_far = Archives(register.refs).last_version + 1
         await housekeeping.replacing.submit(ChangeKind.MARK, register, keeps_from=too_far)
         with pytest.raises(NodeError, match="are not archived"):
-            await housekeeping.packing._collector.collect(await newest(box))
+            await housekeeping.packing.collector.collect(await newest(box))
 
 
 def test_a_damaged_archive_loses_at_most_one_block_and_never_falsifies_a_record():
@@ -242,7 +242,7 @@ async def test_a_damaged_archive_stops_the_collection_until_it_is_rebuilt(tmp_pa
             damage(tmp_path, A, 0.5)
             register = await newest(box)
             with pytest.raises(NodeError, match="missing or damaged"):
-                await housekeeping.packing._collector.collect(register)
+                await housekeeping.packing.collector.collect(register)
 
         await housekeeping.archive_repair.round()
         assert (await newest(box)).files.keys() == register.files.keys()

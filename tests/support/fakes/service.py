@@ -49,7 +49,7 @@ from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
 from node.service.repositories.fork import Forked
 from node.service.repositories.owner_renames import RenameProgress
-from node.service.repositories.sweeps import Garbage
+from node.service.sweeps import Garbage
 from node.service.write.quotas import QuotaUsage
 from tests.support.fakes.hooks import FakeHooks
 from tests.support.fakes.mirrors import FakeMirrors
@@ -340,8 +340,8 @@ class FakeService:
     def obstacle(self, register):
         return ""
 
-    async def garbage(self, register, *, now):
-        return Garbage(register.position.version, 0, [], [])
+    async def garbage(self, register, *, now, commits=()):
+        return Garbage(register.position.version, 0, [], [], [])
 
     def refuses_keeping(self):
         return ""
@@ -350,7 +350,7 @@ class FakeService:
         return 0
 
     async def start(
-        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool
+        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool, commits=()
     ) -> Outcome:
         register = await self.read(name, Consistency.LINEARIZABLE)
         keeps_from = register.position.version if now else register.deleted_at_version + 1

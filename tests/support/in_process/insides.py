@@ -51,7 +51,7 @@ def packing_parts(runtime: Runtime) -> tuple[RepackJob, ObsoletePackRemoval]:
 
 
 def garbage_collector(runtime: Runtime) -> GarbageCollector:
-    return runtime.housekeeping.packing._collector
+    return runtime.housekeeping.packing.collector
 
 
 def loaded(runtime: Runtime) -> Sized:

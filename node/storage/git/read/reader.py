@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import IO
 
 from node.net.bulk.piece_size import PieceSize
-from node.ports.object_reader import Export, Log, RemoteArchive
+from node.ports.object_reader import CommitList, Export, Log, RemoteArchive
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Oid
@@ -88,7 +88,7 @@ class DiskReader:
         return upload_pack(self._git, find, safe_protocol(protocol), request)
 
     def export(
-        self, name: str, wanted: Export | RemoteArchive | Log
+        self, name: str, wanted: Export | RemoteArchive | Log | CommitList
     ) -> AsyncGenerator[bytes, None]:
         return export(self._git, partial(self._repositories.locations.need, name), wanted)
 

@@ -18,7 +18,7 @@ from pathlib import Path
 
 from node.common.commit_graph import is_sound
 from node.ports.errors import FetchFailed, FetchRefused
-from node.ports.object_reader import Export, Log, RemoteArchive
+from node.ports.object_reader import CommitList, Export, Log, RemoteArchive
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.storage.git.packs.pack_reuse import may_reuse
@@ -122,7 +122,7 @@ def _wants_one_commit(request: bytes) -> bool:
 
 
 async def export(
-    git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log
+    git: Git, find: Callable[[], Path], wanted: Export | RemoteArchive | Log | CommitList
 ) -> AsyncGenerator[bytes, None]:
     """Streams an archive, log, blob or patch. Raises the same errors as ``upload_pack``."""
     request = b""
@@ -133,6 +133,10 @@ async def export(
         settings = archive_settings(git)
     elif isinstance(wanted, Log):
         arguments = _log_arguments(wanted)
+    elif isinstance(wanted, CommitList):
+        selection = ["--ancestry-path", f"^{wanted.after}"] if wanted.after else ["--no-walk"]
+        arguments = ["rev-list", "--ignore-missing", *selection, "--stdin"]
+        request = "".join(f"{tip}\n" for tip in wanted.tips).encode()
     elif wanted.form == "blob":
         arguments = ["cat-file", "blob", wanted.oid]
     elif wanted.form == "entry":
@@ -159,7 +163,7 @@ async def export(
         git.memory.add(spawned)
         return spawned
 
-    register = None if isinstance(wanted, Log) else wanted.register
+    register = None if isinstance(wanted, Log | CommitList) else wanted.register
     async with (
         without_hidden_refs(git, register) as refs_folder,
         aclosing(_streamed(git, partial(spawn, refs_folder), request, HELD_S)) as pieces,

@@ -272,7 +272,7 @@ async def test_a_request_outlasts_its_commits(tmp_path):
             await t.bob("DELETE", f"git/refs/heads/{name}")
         replica = await t.site.cluster[A].replica(RepositoryName.parse(WEB))
         await replica.write_out()
-        await t.ada("POST", f"/repos/{WEB}/sweep", {"now": True})
+        await t.ada("POST", f"/repos/{WEB}/sweep", {"commits": [each.decode() for each in heads]})
 
         def is_swept():
             folder = t.site.cluster[A].store.path(WEB)
@@ -283,4 +283,6 @@ async def test_a_request_outlasts_its_commits(tmp_path):
         assert "have landed. " in (await visit(t, "bob", f"{PULL}/commits")).words
         page = await visit(t, "bob", f"/{WEB}/pull/2")
         assert "<em>Still</em> here" in page.html
-        assert (await page.press("Commits1")).words.endswith("has removed the request's commits.")
+        assert (await page.press("Commits1")).words.endswith(
+            "has removed the commits of this pull request."
+        )

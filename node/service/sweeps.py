@@ -2,10 +2,10 @@
 has deleted."""
 
 import asyncio
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from node.access.rules import Credential
+from node.access.rules import Credential, Right
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.maintenance.housekeeping.garbage_collection import obstacle_to_collection
 from node.maintenance.housekeeping.gc_roots import oldest_kept, roots_of
@@ -16,11 +16,14 @@ from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.packing import Reach
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.model.ids import Digest
+from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
+from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
+from node.service.access.authorizer import Access
+from node.service.pulls.keeper import CommitKeeper, Plan
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Consistency, Reads
 from node.service.write.writes import Writes
@@ -37,6 +40,8 @@ class Garbage:
     files: list[LargeFile]
     """The large files whose last pointer it would remove."""
     orphans: list[LargeFile]
+    pulls: list[int]
+    """The pull requests that would lose their commits."""
 
 
 class Sweeps:
@@ -51,6 +56,8 @@ class Sweeps:
         writes: Writes,
         contents: RepositoryContents,
         replacing: PackReplacement,
+        keeper: CommitKeeper,
+        access: Access,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -59,15 +66,28 @@ class Sweeps:
         self._writes = writes
         self._contents = contents
         self._replacing = replacing
+        self._keeper = keeper
+        self._access = access
         self._previews = ConcurrencyLimiter(
             "sweep previews", at_once=2, at_once_each=1, waiting=16, wait_s=20, charged=owner_in
         )
 
     async def start(
-        self, name: RepositoryName, *, by: Credential, now: bool, orphans: bool
+        self,
+        name: RepositoryName,
+        *,
+        by: Credential,
+        now: bool,
+        orphans: bool,
+        commits: Sequence[str] = (),
     ) -> Outcome:
-        """Marks the repository.
+        """Marks the repository, after pull requests have released ``commits``.
         If it has no packs, no collection follows, so its orphans are dropped here."""
+        await self._access.require(by, Right.ADMIN, name.key)
+        register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        if not self.obstacle(register):
+            plan = await self._keeper.plan(register, now=now, removed=commits)
+            await self._keeper.carry_out(name, plan)
         outcome = await self._writes.start_gc(name, by=by, now=now, orphans=orphans)
         if outcome.kind is not OutcomeKind.COMMITTED or not orphans:
             return outcome
@@ -91,24 +111,29 @@ class Sweeps:
     def obstacle(self, register: Register) -> str:
         return obstacle_to_collection(self._env.config, self._storage.store, register)
 
-    async def garbage(self, register: Register, *, now: bool) -> Garbage:
+    async def garbage(
+        self, register: Register, *, now: bool, commits: Sequence[str] = ()
+    ) -> Garbage:
         """Walks the repository's history. The caller checks rights.
         Raises ``Busy`` and ``ReadRefused``."""
         journal = self._storage.journal
         version = register.position.version
         async with self._previews.turn(register.repository):
             await self._contents.folder(register)
+            plan = await self._keeper.plan(register, now=now, removed=commits)
             try:
                 keeps_from = (
                     version if now else await oldest_kept(self._env, journal, self._peers, register)
                 )
                 roots = await roots_of(journal, register, keeps_from, version)
+                if plan.outdated:
+                    roots = (roots - _pull_indexes(register)) | plan.roots
                 reach = await self._replacing.repacker.reach(
                     register.name, register.needs(0).packs, roots
                 )
             except NodeError as error:
                 raise ReadUnavailable(f"this node cannot search the repository: {error}") from error
-            return await asyncio.to_thread(_garbage, register, keeps_from, reach)
+            return await asyncio.to_thread(_garbage, register, keeps_from, reach, plan)
 
     async def dropped_count(self, register: Register) -> int | None:
         """Returns how many large files the latest collection has dropped, or ``None`` if this node
@@ -119,7 +144,11 @@ class Sweeps:
             return None
 
 
-def _garbage(register: Register, keeps_from: int, reach: Reach) -> Garbage:
+def _pull_indexes(register: Register) -> set[Oid]:
+    return {ref.oid for name, ref in register.refs.items() if name.startswith(PULLS_PREFIX)}
+
+
+def _garbage(register: Register, keeps_from: int, reach: Reach, plan: Plan) -> Garbage:
     def listed(names: Collection[Digest]) -> list[LargeFile]:
         return [register.files[name].file for name in sorted(names)]
 
@@ -130,4 +159,5 @@ def _garbage(register: Register, keeps_from: int, reach: Reach) -> Garbage:
         object_bytes=register.pack_bytes - framing_bytes - reach.size_bytes,
         files=listed(unreached & reach.named_files),
         orphans=listed(unreached - reach.named_files),
+        pulls=plan.losers,
     )

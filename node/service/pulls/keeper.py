@@ -1,0 +1,259 @@
+"""Keeps the commits of pull requests reachable, and releases them if they have a leaked secret.
+
+A record has its commits as parents (``store.py``), so garbage collections, backups and recoveries
+need no knowledge of pull requests. An ordinary write of a record keeps the branches' tips. This
+module makes the writes that no person asks for:
+
+    before a branch is deleted      its open pull requests record their last head
+    before a garbage collection     each record takes the commits that it names, and that still
+                                    exist. Records from before level 9 have none
+    before ``repo sweep --now``     records release their replaced heads, and the commits that
+                                    contain those that the admin has named
+"""
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from functools import partial
+
+from msgspec.structs import replace
+
+from node.access.records import SYSTEM
+from node.access.rules import Right, Who
+from node.ports.errors import Busy, EditRefused
+from node.ports.object_reader import CommitList
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import Oid, RefName
+from node.protocol.model.names import RepositoryName
+from node.protocol.model.outpost_refs import visible
+from node.protocol.model.register import Register
+from node.pulls.kept import latest_commits, named_commits
+from node.pulls.records import Pull, branch_ref
+from node.replica.parts import Environment, Storage
+from node.replica.replicas import Replicas
+from node.service.metadata.store import MetadataStore
+from node.service.pulls.reads import tip_of
+from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore, Record, Stored, tips_of
+from node.service.read.contents import RepositoryContents
+from node.service.read.incomplete import why_incomplete
+from node.service.read.reads import Consistency, Reads
+
+RECORDS_PER_WRITE = 128
+ATTEMPTS_MAX = 8
+"""How often in a row a write may lose to another write of the same index."""
+_INDEXES = (*OPEN_REFS, *CLOSED_REFS)
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """What the pull requests of a repository keep in a garbage collection."""
+
+    marked: int
+    """``found`` holds only until the next garbage collection begins."""
+    keeps_replaced: bool
+    found: Collection[Oid] = ()
+    """The commits that exist, although the records that name them do not keep them."""
+    released: Collection[Oid] = ()
+    outdated: dict[RefName, list[int]] = field(default_factory=dict)
+    """The numbers of the records that must be written, by their index."""
+    roots: set[Oid] = field(default_factory=set)
+    """What the indexes reach after those writes."""
+    losers: list[int] = field(default_factory=list)
+    """The pull requests whose diff or head is among ``released``."""
+
+    def record(self, register: Register, stored: Stored) -> Record:
+        if register.marked != self.marked:
+            raise Busy("another sweep has just begun: try again")
+        pull = _at_tips(register, stored.pull)
+        wanted = named_commits(pull) if self.keeps_replaced else latest_commits(pull)
+        safe = {*stored.kept, *tips_of(register, pull)}
+        kept = {oid for oid in wanted if oid in safe or oid in self.found}
+        return Record(pull, stored.comment_oids, {oid for oid in kept if oid not in self.released})
+
+
+class CommitKeeper:
+    """Methods raise ``NodeError``. The caller checks rights."""
+
+    def __init__(
+        self,
+        env: Environment,
+        storage: Storage,
+        replicas: Replicas,
+        reads: Reads,
+        contents: RepositoryContents,
+        metadata: MetadataStore,
+        store: PullStore,
+    ) -> None:
+        self._env = env
+        self._storage = storage
+        self._replicas = replicas
+        self._reads = reads
+        self._contents = contents
+        self._metadata = metadata
+        self._store = store
+
+    async def before_push(self, name: RepositoryName, updates: Sequence[RefUpdate]) -> None:
+        """Records the last head of the open pull requests whose branches these updates delete."""
+        deleted = {update.ref for update in updates if update.deletes}
+        if not deleted:
+            return
+        refs = (await self._replicas.get(name.key)).register.refs
+        if not any(ref in refs for ref in OPEN_REFS):
+            return
+
+        register = await self._reads.read(name, Consistency.LINEARIZABLE)
+        outdated: dict[RefName, list[int]] = {}
+        for ref in OPEN_REFS:
+            for summary, _ in await self._store.entries(register, [ref]):
+                has_moved = tip_of(register, summary.head) not in (None, summary.head_oid)
+                if has_moved and branch_ref(summary.head) in deleted:
+                    outdated.setdefault(ref, []).append(summary.number)
+
+        def record(register: Register, stored: Stored) -> Record:
+            pull = _at_tips(register, stored.pull)
+            return Record(pull, stored.comment_oids, self._store.kept(register, stored, pull))
+
+        await self._rewrite(name, outdated, record)
+
+    async def before_collection(self, register: Register) -> bool:
+        """Prepares an automatic garbage collection. Returns whether it has written anything."""
+        plan = await self.plan(register, now=False)
+        await self.carry_out(RepositoryName.parse(register.name), plan)
+        return bool(plan.outdated)
+
+    async def plan(self, register: Register, *, now: bool, removed: Sequence[str] = ()) -> Plan:
+        """``removed`` are the IDs of commits that no pull request may keep, perhaps abbreviated.
+        Raises ``EditRefused`` if one is unknown, or if a ref still reaches it."""
+        indexes = [ref for ref in _INDEXES if ref in register.refs]
+        level = self._storage.journal.levels.current.active
+        refusal = Feature.KEPT_COMMITS.refusal("keeping the commits of pull requests", level)
+        if indexes and refusal and not now:
+            raise EditRefused(refusal)
+        # A restore keeps the commits with temporary refs, and must find the records unchanged.
+        if refusal or why_incomplete(register):
+            indexes = []
+
+        named: set[Oid] = set()
+        unkept: set[Oid] = set()
+        for ref in indexes:
+            for stored in await self._records(register, ref):
+                commits = named_commits(_at_tips(register, stored.pull))
+                named |= commits
+                unkept |= commits.difference(stored.kept)
+        plan = Plan(
+            register.marked,
+            keeps_replaced=not now,
+            found=await self._found(register, unkept),
+            released=await self._containing(register, removed, named),
+        )
+
+        for ref in indexes:
+            for stored in await self._records(register, ref):
+                record = plan.record(register, stored)
+                plan.roots.update(record.kept, stored.comment_oids)
+                if record.kept != set(stored.kept):
+                    plan.outdated.setdefault(ref, []).append(stored.pull.number)
+                if any(oid in plan.released for oid in latest_commits(record.pull)):
+                    plan.losers.append(stored.pull.number)
+        plan.losers.sort()
+        return plan
+
+    async def carry_out(self, name: RepositoryName, plan: Plan) -> None:
+        await self._rewrite(name, plan.outdated, plan.record)
+
+    async def _records(self, register: Register, ref: RefName) -> list[Stored]:
+        return await self._store.load(register, await self._store.entries(register, [ref]))
+
+    async def _found(self, register: Register, oids: Collection[Oid]) -> set[Oid]:
+        """While a garbage collection runs, git still shows commits that are being removed (K3)."""
+        if not oids:
+            return set()
+        await self._contents.folder(register)
+        replica = await self._replicas.get(register.repository)
+        if register.marked_packs or not await replica.is_collected():
+            return set()
+        return await self._listed(register, CommitList(oids))
+
+    async def _containing(
+        self, register: Register, removed: Sequence[str], named: Collection[Oid]
+    ) -> set[Oid]:
+        """Returns the removed commits, and those of ``named`` that descend from one."""
+        tips = {ref: register.refs[ref] for ref in visible(register.refs)} if removed else {}
+        commits = {ref: value.peeled or value.oid for ref, value in tips.items()}
+        containing: set[Oid] = set()
+        for prefix in removed:
+            found = await self._listed(register, CommitList([prefix]))
+            if not found:
+                raise EditRefused(
+                    f"{prefix} names no commit here, or several: check the ID, "
+                    "and leave it out if an earlier sweep has removed it"
+                )
+            (oid,) = found
+            found |= await self._listed(register, CommitList({*named, *commits.values()}, oid))
+            refs = sorted(ref for ref, commit in commits.items() if commit in found)
+            if refs:
+                more = f" and {len(refs) - 1:,} more refs" if len(refs) > 1 else ""
+                raise EditRefused(
+                    f"{prefix} is still in the history of {refs[0]}{more}: "
+                    "rewrite or delete each such ref first"
+                )
+            containing |= found
+        return containing
+
+    async def _listed(self, register: Register, wanted: CommitList) -> set[Oid]:
+        await self._contents.folder(register)
+        async with aclosing(self._storage.store.reader.export(register.name, wanted)) as pieces:
+            output = b"".join([piece async for piece in pieces])
+        return set(map(Oid, output.decode().split()))
+
+    async def _rewrite(
+        self,
+        name: RepositoryName,
+        outdated: Mapping[RefName, Sequence[int]],
+        record: Callable[[Register, Stored], Record],
+    ) -> None:
+        for numbers in outdated.values():
+            for at in range(0, len(numbers), RECORDS_PER_WRITE):
+                await self._write(name, numbers[at : at + RECORDS_PER_WRITE], record)
+
+    async def _write(
+        self,
+        name: RepositoryName,
+        numbers: Sequence[int],
+        record: Callable[[Register, Stored], Record],
+    ) -> None:
+        """The records keep their times of update, and no webhook hears of the write."""
+        for _ in range(ATTEMPTS_MAX):
+            register = await self._reads.read(name, Consistency.LINEARIZABLE)
+            entries = [await self._store.entry(register, number) for number in numbers]
+            stored = await self._store.load(register, list(filter(None, entries)))
+            records = list(map(partial(record, register), stored))
+            if not records:  # the repository was replaced
+                return
+            now_ms = self._env.clock.bounds().best_ms
+            prepared = await self._store.prepare_records(register, now_ms, records)
+            outcome = await self._metadata.submit(
+                name, _system, register, prepared.built, atomic=True
+            )
+            if outcome.kind is OutcomeKind.COMMITTED:
+                prepared.remember()
+                return
+            if outcome.kind is not OutcomeKind.REJECTED:
+                break
+        raise Busy(f"the commits of pull requests could not be kept ({outcome.reason}): try again")
+
+
+async def _system() -> Who:
+    return Who(SYSTEM, Right.ADMIN)
+
+
+def _at_tips(register: Register, pull: Pull) -> Pull:
+    if not pull.is_open:
+        return pull
+    return replace(
+        pull,
+        head_oid=tip_of(register, pull.head) or pull.head_oid,
+        base_oid=tip_of(register, pull.base) or pull.base_oid,
+    )

@@ -1,0 +1,194 @@
+"""A pull request keeps its commits, until an admin removes them with a leaked secret."""
+
+import asyncio
+import json
+import os
+from contextlib import contextmanager
+
+import pytest
+
+from node.maintenance.housekeeping import garbage_collection
+from node.ports.errors import EditRefused
+from node.protocol.features import Feature
+from node.protocol.levels import HIGHEST
+from node.protocol.model.names import RepositoryName
+from tests.support.github import WEB
+from tests.support.in_process import insides
+from tests.support.in_process.garbage import SOON, short_delays  # noqa: F401
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site
+from tests.support.in_process.terminal import terminal
+from tests.support.pulls import team
+
+pytestmark = pytest.mark.slow
+NAME = RepositoryName.parse(WEB)
+DAY_MS = 86_400_000
+
+
+@contextmanager
+def at_level_8(monkeypatch):
+    with monkeypatch.context() as earlier:
+        earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+        yield
+
+
+async def abandon(t):
+    """Leaves four pull requests whose commits no branch has. Returns their heads."""
+    heads = []
+    for name in ("squashed", "rebased", "closed", "open"):
+        await t.propose(name)
+        heads.append(await t.write(name, name, f"{os.urandom(2000).hex()}\n"))
+    await t.land(1, "squash")
+    await t.land(2, "rebase")
+    await t.bob("PATCH", "pulls/3", {"state": "closed"})
+    for name in ("squashed", "rebased", "closed", "open"):
+        await t.bob("DELETE", f"git/refs/heads/{name}")
+    return heads
+
+
+async def garbage(t):
+    """Returns a commit that nothing keeps."""
+    await t.branch("garbage")
+    commit = await t.write("garbage", "garbage", f"{os.urandom(20_000).hex()}\n")
+    await t.bob("DELETE", "git/refs/heads/garbage")
+    return commit
+
+
+async def commits_in(here):
+    replica = await here.cluster[A].replica(NAME)
+    await replica.write_out()
+    async with asyncio.timeout(60):
+        while not await replica.is_collected():  # noqa: ASYNC110
+            await asyncio.sleep(0.05)
+    listing = ("cat-file", "--batch-all-objects", "--batch-check=%(objectname)")
+    return set(git(*listing, cwd=here.cluster[A].store.path(WEB)).decode().split())
+
+
+async def times_of_update(t):
+    return [pull["updated_at"] for pull in await t.bob.get("pulls?state=all")]
+
+
+async def check_readable(t, heads):
+    assert set(heads) <= await commits_in(t.site)
+    for number, head in enumerate(heads, 1):
+        assert (await t.bob.get(f"pulls/{number}"))["head"]["sha"] == head
+        assert (await t.bob.get(f"commits/refs/pull/{number}/head"))["sha"] == head
+        assert len(await t.bob.get(f"pulls/{number}/files")) == 1
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_pull_requests_keep_their_commits_in_a_sweep(tmp_path, capsys, monkeypatch, is_old):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        with monkeypatch.context() as earlier:
+            if is_old:
+                earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+            heads = await abandon(t)
+        unkept = await garbage(t)
+        before = await times_of_update(t)
+
+        await shell.run(f"repo sweep {WEB} --now --yes")
+        assert unkept not in await commits_in(t.site)
+        await check_readable(t, heads)
+        assert await times_of_update(t) == before
+
+
+async def test_an_automatic_collection_waits_until_old_records_keep_their_commits(
+    tmp_path, monkeypatch
+):
+    monkeypatch.setattr(garbage_collection, "FREED_BYTES_MIN", 10_000)
+    async with team(tmp_path, **SOON) as t:
+        node = t.site.cluster[A]
+        replica = await node.replica(NAME)
+        collector = insides.garbage_collector(node.runtime)
+
+        async def consider():
+            wall_ms = node.clock.wall_ms
+            await replica.write_out()
+            with monkeypatch.context() as later:
+                later.setattr(node.clock, "wall_ms", lambda: wall_ms() + 15 * DAY_MS)
+                await collector.consider(replica.register)
+
+        with at_level_8(monkeypatch):
+            heads = await abandon(t)
+            unkept = await garbage(t)
+            with pytest.raises(EditRefused, match="upgrade finalize"):
+                await consider()
+        await consider()
+        await consider()
+        assert replica.register.marked
+        assert unkept not in await commits_in(t.site)
+        assert set(heads) <= await commits_in(t.site)
+
+
+@pytest.mark.parametrize("is_old", [False, True])
+async def test_a_restore_brings_the_commits_back(tmp_path, capsys, monkeypatch, is_old):
+    saved = tmp_path / "saved"
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        with monkeypatch.context() as earlier:
+            if is_old:
+                earlier.setattr(Feature.KEPT_COMMITS, "level", HIGHEST + 1)
+            heads = await abandon(t)
+            await shell.run(f"backup {saved}")
+
+    async with site(tmp_path / "new", **SOON) as here, terminal(here, capsys) as shell:
+        if not is_old:
+            with at_level_8(monkeypatch):
+                assert (
+                    "upgrade finalize"
+                    in (await shell.run(f"restore {saved} --only {WEB}", code=1)).err
+                )
+        await shell.run(f"restore {saved} --trust-names")
+        restored = type(t)(here, t.tokens)
+        refs = (await shell.rest("GET", f"/repos/{WEB}/refs")).body["refs"]
+        assert [ref["name"] for ref in refs] == ["refs/heads/main"]
+        await shell.run(f"repo sweep {WEB} --now --yes")
+        await check_readable(restored, heads)
+
+
+async def test_a_reviewed_head_outlasts_a_force_push_until_a_secret_is_removed(tmp_path, capsys):
+    async with (
+        team(tmp_path, sweep_days=1e-9, **SOON) as t,
+        terminal(t.site, capsys) as shell,
+    ):
+        await t.propose("topic")
+        clean = await t.tip("topic")
+        reviewed = await t.write("topic", "key", "secret\n")
+        await t.review(1, "REQUEST_CHANGES")
+        await t.bob("PATCH", "git/refs/heads/topic", {"sha": clean, "force": True})
+        unkept = await garbage(t)
+
+        await shell.run(f"repo sweep {WEB}")
+        found = await commits_in(t.site)
+        assert unkept not in found
+        assert reviewed in found
+
+        await shell.run(f"repo sweep {WEB} --now --yes")
+        assert reviewed not in await commits_in(t.site)
+        assert len(await t.bob.get("pulls/1/files")) == 1
+
+
+async def test_an_admin_removes_a_secret_from_the_pull_requests_that_have_it(tmp_path, capsys):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        heads = await abandon(t)
+        await t.propose("leak")
+        secret = await t.write("leak", "key", "secret\n")
+        head = await t.write("leak", "key", "removed\n")
+        await t.bob("PATCH", "pulls/5", {"state": "closed"})
+        sweep = f"repo sweep {WEB} --commit {secret[:10]}"
+
+        refused = await shell.run(f"{sweep} --yes", code=2)
+        assert "is still in the history of refs/heads/leak" in refused.err
+        await t.bob("DELETE", "git/refs/heads/leak")
+        assert "--commit" in (await shell.run(f"repo sweep {WEB} --now --yes")).out
+        assert secret in await commits_in(t.site)
+
+        preview = json.loads((await shell.run(f"{sweep} --dry-run --json")).out)
+        assert preview["pull_requests"] == [5]
+        assert secret in await commits_in(t.site)
+        await shell.run(f"{sweep} --yes")
+        await t.rita("POST", "issues/5/comments", {"body": "It is gone."}, 201)
+        assert not {secret, head} & await commits_in(t.site)
+        await check_readable(t, heads)
+        assert "names no commit here" in (await shell.run(f"{sweep} --yes", code=2)).err
+        assert "7 digits" in (await shell.run(f"repo sweep {WEB} --commit main", code=2)).err
