@@ -5,8 +5,8 @@ goal is missed.
     pages   the conversation and the files of a request with 100 files and 200 comments, at the
             first view and again, against one Gitea
     size    the first part's calls and the first page of the list, with 500 open and 20,000 closed
-            requests against 30 open ones; a push against a repository with none; the growth of the
-            nodes' memory; twenty approved requests that are merged at once
+            requests against 30 open ones; a push and a clone against a repository with none; the
+            growth of the nodes' memory; twenty approved requests that are merged at once
 
 Clients use the nodes in turn. The times are medians of interleaved rounds, after a warm-up. Each
 branch is 1 to 10 commits behind main, changes one file and adds another, and main needs one

@@ -11,6 +11,7 @@ import msgspec
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
 from node.pulls.edits import Edited
+from node.pulls.kept import named_commits
 from node.pulls.records import Comment, Counter, Evidence, Pull, Review, Size, Summary
 from node.service.metadata.commits import MetadataCommit, PackBuilder
 from node.service.pulls.store import COUNTER_REF, closed_ref, open_ref
@@ -20,28 +21,29 @@ REVIEWER = "carol"
 
 
 def seeds(
-    base: str, branches: Mapping[str, str], closed: int
+    base: str, branches: Mapping[str, str], squashed: Sequence[str]
 ) -> tuple[bytes, Mapping[RefName, MetadataCommit]]:
-    """Returns a pack and its refs. The first ``closed`` requests are approved and merged.
-    Each of the ``branches`` then has an open one."""
+    """Returns a pack and its refs. The first requests are approved and merged, and keep the
+    ``squashed`` commits. Each of the ``branches`` then has an open one."""
     now_ms = time.time_ns() // 10**6
     builder = PackBuilder(ObjectFormat.SHA1, now_ms)
 
     def commit(value: object, parents: Sequence[MetadataCommit] = ()) -> MetadataCommit:
         return builder.commit(msgspec.json.encode(value) + b"\n", parents)
 
-    heads = [(f"feature/done-{number}", _any_oid()) for number in range(closed)]
+    heads = [(f"feature/done-{number}", head) for number, head in enumerate(squashed)]
     heads += branches.items()
     summaries = defaultdict[RefName, list[Summary]](list)
     records = defaultdict[RefName, list[MetadataCommit]](list)
     for number, (branch, head) in enumerate(heads, start=1):
         at_ms = now_ms - 1000 * (len(heads) - number)
         edited = Edited(_opened(number, branch, Oid(head), Oid(base), at_ms))
-        if number <= closed:
+        if number <= len(squashed):
             _merge(edited)
         ref = open_ref(number) if edited.pull.is_open else closed_ref(number)
         summaries[ref].append(Summary.of(edited.pull))
-        records[ref].append(commit(edited.pull, [commit(each) for each in edited.comments]))
+        kept = [MetadataCommit(oid, b"", ()) for oid in sorted(named_commits(edited.pull))]
+        records[ref].append(commit(edited.pull, [*map(commit, edited.comments), *kept]))
 
     tips = {ref: commit(summaries[ref], records[ref]) for ref in records}
     tips[COUNTER_REF] = commit(Counter(last=len(heads), revision=len(heads)))
@@ -73,10 +75,5 @@ def _merge(edited: Edited) -> None:
     )
     edited.add_review(review)
     edited.put(Comment(review.id, REVIEWER, "Read it.", at_ms, at_ms, "review"))
-    evidence = Evidence(AUTHOR, "merge", _any_oid(), (REVIEWER,), approvals_required=1)
+    evidence = Evidence(AUTHOR, "squash", pull.base_oid, (REVIEWER,), approvals_required=1)
     edited.change(state="merged", closed_ms=at_ms, size=Size(1, 2, 0, 2), evidence=evidence)
-
-
-def _any_oid() -> Oid:
-    """A request keeps no commit alive, so those of a closed one need not exist."""
-    return Oid(os.urandom(20).hex())

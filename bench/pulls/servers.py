@@ -53,6 +53,22 @@ class Source:
             zip(self.branches, self.git("rev-parse", *self.branches).out.split(), strict=True)
         )
 
+    def squashed(self, count: int) -> list[str]:
+        """Returns new commits that each change a file of ``main``, and that no branch has."""
+        lines = []
+        for number in range(count):
+            text = f"value = {number % COMMITS}\n" * 150 + f"# change {number}\n"
+            lines += [
+                f"commit refs/squashed/last\nmark :{number + 1}",
+                "committer Ada <ada@example.org> 1800000000 +0000\ndata 4\nDone",
+                f"from {self.main}",
+                f"M 644 inline {path_of(number % COMMITS)}\ndata {len(text)}\n{text}",
+                f"get-mark :{number + 1}",
+            ]
+        return self.git(
+            "fast-import", "--force", stdin="\n".join([*lines, ""]).encode()
+        ).out.split()
+
 
 class Repository:
     """A repository on a server with GitHub's routes. It keeps the times of its operations."""

@@ -1,9 +1,11 @@
 """The part ``size``: a repository with many requests, against one with few."""
 
 import statistics
+import tempfile
 import time
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from itertools import cycle, islice
 from threading import Barrier
 from typing import Any
@@ -47,7 +49,7 @@ def against_few(
     seed(many, source, waiting, closed)
     await_idle(cluster)
 
-    figures = [pushes(many, none, rounds * PUSHES_PER_ROUND)]
+    figures = [pushes(many, none, rounds * PUSHES_PER_ROUND), clones(many, none, source, rounds)]
     for number, branch in enumerate(timed):
         for each in (few, many)[:: 1 if number % 2 else -1]:
             each.land(branch, source.tips[branch])
@@ -68,7 +70,9 @@ def against_few(
 
 def seed(target: Repository, source: Source, branches: Sequence[str], closed: int) -> None:
     """Pushes the hidden refs, as a restore does."""
-    pack, tips = seeds(source.main, {each: source.tips[each] for each in branches}, closed)
+    pack, tips = seeds(
+        source.main, {each: source.tips[each] for each in branches}, source.squashed(closed)
+    )
     source.git("index-pack", "--stdin", stdin=pack)
     refs = (f"{tip.oid}:{ref}" for ref, tip in tips.items())
     target.push(source, "-o", RESTORE_OPTION.decode(), *refs)
@@ -85,6 +89,29 @@ def pushes(many: Repository, none: Repository, rounds: int) -> Figure:
     seconds = measure({each: works(each) for each in (many, none)}, rounds)
     ms = [1000 * statistics.median(seconds[each]) for each in (many, none)]
     return ratio("push, to no requests", ms[0], ms[1], PUSH_RATIO_MAX)
+
+
+def clones(many: Repository, none: Repository, source: Source, rounds: int) -> Figure:
+    """A push comes before each clone, so that no node answers from its cache."""
+
+    def works(target: Repository) -> Any:
+        branch = Branch(target.remotes[0], "cloned")
+        for remote in cycle(target.remotes):
+            branch.next_push()()
+            with tempfile.TemporaryDirectory() as folder:
+                yield partial(
+                    source.git,
+                    *remote.git_options,
+                    "clone",
+                    "--quiet",
+                    "--bare",
+                    remote.url,
+                    folder,
+                )
+
+    seconds = measure({each: works(each) for each in (many, none)}, rounds)
+    ms = [1000 * statistics.median(seconds[each]) for each in (many, none)]
+    return ratio("clone, to no requests", ms[0], ms[1], PUSH_RATIO_MAX)
 
 
 def merges_at_once(target: Repository, source: Source, branches: Sequence[str]) -> Figure:
