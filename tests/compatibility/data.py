@@ -9,12 +9,15 @@ import re
 import tarfile
 
 from tests.compatibility import (
+    checkout,
     deferred,
     level_3,
     level_4,
     level_5,
     level_6,
     level_7,
+    level_8,
+    lists,
     other_hosts,
     receiver,
 )
@@ -22,6 +25,7 @@ from tests.compatibility.fixtures import (
     FAR_NODE,
     GROWN_BASE_PORT,
     NODES,
+    RELEASES,
     TIMEOUT_S,
     extract,
     unpack,
@@ -33,6 +37,8 @@ ARCHIVE_BYTES_MAX = 1_000_000
 LARGE_BYTES = 118_000
 """A file of this size makes a pack of more than 64 KiB, which a page of history does not
 include."""
+SMALL_BYTES = 200
+"""Replaces ``LARGE_BYTES`` in the fixtures that are not about packs."""
 MISSED_CHANGES = 270
 """A node that has missed more than 256 changes requests a snapshot."""
 TRASH_DAYS = 3650
@@ -122,8 +128,70 @@ def record_archived(cluster, target):
     _archive(cluster, target / "archived.tar.xz", *other_hosts.ARCHIVED)
 
 
+def record_reviewed(cluster, target):
+    cluster.settings = receiver.SETTINGS | {"GITQUORUM_REPLACED_PACKS_KEEP_S": "1"}
+    _start_empty(cluster)
+    level_8.fill(cluster)
+    cluster.expected["deleted"] = []
+    _describe(cluster)
+    _stop(cluster)
+    _archive(cluster, target / "reviewed.tar.xz", "backup")
+
+
+def record_unfinalized(cluster, target):
+    python = cluster.python
+    previous = RELEASES[RELEASES.index(target.name) - 1]
+    cluster.python = str(checkout.extract(previous, cluster.folder / previous) / ".venv/bin/python")
+    _start_empty(cluster)
+    _repositories(cluster, SMALL_BYTES)
+    cluster.cli("down")
+    cluster.python = python
+    cluster.up()
+    cluster.wait_ready()
+    _accounts(cluster)
+    _large_files(cluster)
+    _describe_stage(cluster)
+    assert cluster.cli("upgrade", "status", "--json").json()["state"] != "finalized"
+    _stop(cluster)
+    _archive(cluster, target / "unfinalized.tar.xz")
+
+
+def record_listless(cluster, target):
+    cluster.base_port = free_port_range(len(NODES))
+    lists.init_without_lists(cluster)
+    cluster.cli("up", "--broker", "direct", "--admin", "alice")
+    _make_token_permanent(cluster)
+    cluster.wait_ready()
+    cluster.expected |= {"base_port": cluster.base_port, "token": cluster.token}
+    _repositories(cluster, SMALL_BYTES)
+    _accounts(cluster)
+    _large_files(cluster)
+    _describe_stage(cluster)
+    assert not cluster.expected["list_steps"]
+    _stop(cluster)
+    _archive(cluster, target / "listless.tar.xz")
+
+
+def record_listing(cluster, target):
+    listless = unpack(target.name, "listless", cluster.folder)
+    cluster.token = listless.token
+    cluster.base_port = listless.base_port
+    cluster.expected |= listless.expected | {"base_port": cluster.base_port}
+    cluster.up()
+    cluster.wait_ready()
+    lists.begin_without_node_3(cluster)
+    _create(cluster, "alice/meanwhile")
+    work = Work.init(cluster.folder / "work")
+    work.commit("pushed while the lists were being built")
+    work.git("push", cluster.remote(1, "alice/meanwhile"), "main")
+    _describe_stage(cluster)
+    assert cluster.expected["list_steps"] == lists.INTERRUPTED
+    cluster.cli("down")
+    _archive(cluster, target / "listing.tar.xz")
+
+
 def has_command(cluster, name):
-    return cluster.cli(name, "--help", ok=False).code == 0
+    return cluster.cli(*name.split(), "--help", ok=False).code == 0
 
 
 def _start_empty(cluster):
@@ -198,7 +266,7 @@ def _delete(cluster, name):
     assert response.status == 200, response
 
 
-def _repositories(cluster):
+def _repositories(cluster, large_bytes=LARGE_BYTES):
     for name in ("alice/project", "alice/again", "alice/gone", "alice/busy"):
         _create(cluster, name)
     _create(cluster, "alice/Empty", head="refs/heads/trunk")
@@ -208,7 +276,7 @@ def _repositories(cluster):
         work.git("push", cluster.remote(1, name), "main", "main:old")
     work.git("tag", "-a", "-m", "The first release", "v1")
     work.git("notes", "add", "-m", "A note")
-    work.commit("too large to travel with the history", size=LARGE_BYTES)
+    work.commit("too large to travel with the history", size=large_bytes)
     work.git(
         "push",
         cluster.remote(2, "alice/project"),
@@ -444,6 +512,12 @@ def _describe(cluster):
         level_6.describe(cluster)
     if "nodes" in cluster.expected:
         cluster.expected["node_list"] = cluster.read(1, "/-/nodes")
+
+
+def _describe_stage(cluster):
+    _describe(cluster)
+    cluster.expected["level"] = cluster.read(1, "/health")["level"]
+    cluster.expected["list_steps"] = lists.steps(cluster)
 
 
 def _archive(cluster, path, *more):

@@ -18,8 +18,16 @@
                     over.
     archived.tar.xz From 0.8.0. A cluster that was restored twice, and whose old access records are
                     only in archives. Includes the other hosts; see ``level_7.py``.
+    reviewed.tar.xz From 0.9.0. Pull requests in every state, forks, a published repository,
+                    credentials that accounts have made, and a backup; see ``level_8.py``.
+    unfinalized.tar.xz
+                    From 0.9.0. A cluster of the previous release, which this one has used without
+                    finalizing it.
+    listless.tar.xz From 0.9.0. A cluster without lists of nodes and repositories.
+    listing.tar.xz  From 0.9.0. The same cluster, stopped while it was building its lists.
     setup.tar.xz    From 0.5.0. The files of three machines and a user's laptop; ``machines.py``
                     describes them.
+    timer.tar.xz    From 0.9.0. Like setup.tar.xz, but a systemd timer makes the backups.
 
 Each other archive contains ``.gitquorum/`` and ``expected.json``, in which the release describes
 its own data. The keys and tokens were generated for these archives and protect nothing.
@@ -52,6 +60,7 @@ RELEASES = (
     "1097801f",
     "066be479",
     "436b9e9b",
+    "304b2fc5",
 )
 """The commits of all releases, oldest first."""
 LATEST = RELEASES[-1]

@@ -7,6 +7,9 @@ ports are fixed.
 
 From 0.6.0, the first machine has a public URL, and a scheduled backup with the shared keys. From
 0.7.0, the signed history contains the folder of that backup, so its path is fixed too.
+
+``timer.tar.xz`` holds the machines of 0.6.0 after a later release has installed its backup timer on
+the first one, and has finalized the cluster.
 """
 
 import json
@@ -14,12 +17,13 @@ import lzma
 import os
 import re
 import shutil
+import sys
 import tarfile
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from node.command.local import authority
-from tests.compatibility.fixtures import TIMEOUT_S, extract
+from tests.compatibility.fixtures import RELEASES, TIMEOUT_S, extract
 from tests.compatibility.interface import fields_of
 from tests.support.cluster.harness import Work, git, run
 from tests.support.cluster.service_machine import GID, UID, ServiceMachine
@@ -57,6 +61,9 @@ CALLS = (
 )
 """Commands that need a machine, and so cannot be in ``calls.txt``.
 They run on the first one, while the last one is down."""
+LAST_WITH_TIMER = "1097801f"
+"""From 0.7.0 on, a new cluster stores its schedule and runs it."""
+WITH_SCHEDULE = RELEASES[RELEASES.index(LAST_WITH_TIMER) :]
 _KEPT = ("srv", "etc", "root")
 _ROOT = b"@ROOT@"
 """Stands for the machine's temporary root in the archived files."""
@@ -103,17 +110,37 @@ def record(python, target, scratch):
         if has_schedule:
             start(first, others[0])
             expected["calls"] = observed(first, CALLS)
-    (scratch / "expected.json").write_text(json.dumps(expected))
-    with tarfile.open(target / "setup.tar.xz", "w:xz", preset=8 | lzma.PRESET_EXTREME) as archive:
-        for name in (*machines, "expected.json"):
-            archive.add(scratch / name, name)
+    _archive(scratch, expected, target / "setup.tar.xz")
+
+
+def record_timer(python, target, scratch):
+    with unpacked(LAST_WITH_TIMER, scratch / "earlier", python=python) as (servers, laptop, _):
+        first = servers[0]
+        start(*servers)
+        # The cluster will store the folder's name in its signed history.
+        FIXED_BACKUP.mkdir()
+        shutil.rmtree(first.root / BACKUP)
+        _schedule_backup(first)
+        assert first.unit.with_name("gitquorum-backup.timer").exists()
+        finalize(first)
+        work = clone(laptop, first, scratch / "work")
+        expected = {"main": work.commit(), "summary": summary_of(servers[-1])}
+        work.git("push", **login_of(laptop))
+        run_backup_unit(first)
+        wait(lambda: stored_schedules(first), TIMEOUT_S, "the cluster stores the timer", 1)
+        expected["schedules"] = stored_schedules(first)
+        for name, machine in zip((*URLS, "laptop"), (*servers, laptop), strict=True):
+            machine.kill()
+            _copy(machine.root, scratch / name, bytes(machine.root), _ROOT)
+        shutil.copytree(FIXED_BACKUP, scratch / "git1" / FIXED_BACKUP.name)
+    _archive(scratch, expected, target / "timer.tar.xz")
 
 
 @contextmanager
-def unpacked(release, folder):
+def unpacked(release, folder, state="setup", python=sys.executable):
     """Yields the stopped machines, the laptop and the release's description of its data."""
-    expected = extract(release, "setup", folder)
-    with _machines() as machines:
+    expected = extract(release, state, folder)
+    with _machines(python) as machines:
         for name, machine in machines.items():
             _copy(folder / name, machine.root, _ROOT, bytes(machine.root))
             if name in URLS:
@@ -146,6 +173,31 @@ def wait_for_read(machine):
     wait(lambda: machine.run("repo", "show", REPOSITORY).code == 0, TIMEOUT_S, "a read", 1)
 
 
+def finalize(machine):
+    wait(
+        lambda: machine.run("upgrade", "finalize").code == 0,
+        TIMEOUT_S,
+        "the cluster is finalized",
+        1,
+    )
+
+
+def run_backup_unit(machine):
+    """Starts the service that the backup timer starts."""
+    started = run(
+        ["systemctl", "start", "gitquorum-backup"], machine.environment, machine.root, ok=False
+    )
+    assert started.code == 0, (machine.root / "log").read_text()
+
+
+def stored_schedules(machine):
+    shown = machine.run("schedule-backup", "--show", "--json").json
+    return [
+        {field: each[field] for field in ("destination", "node_id", "timer")}
+        for each in shown["schedules"]
+    ]
+
+
 def observed(machine, calls):
     """Returns the typed fields of each call's result. Every call must succeed."""
     lineage = machine.home / "lineage"
@@ -176,6 +228,13 @@ def clone(laptop, machine, path):
     return Work(path)
 
 
+def _archive(scratch, expected, path):
+    (scratch / "expected.json").write_text(json.dumps(expected))
+    with tarfile.open(path, "w:xz", preset=8 | lzma.PRESET_EXTREME) as archive:
+        for name in (*URLS, "laptop", "expected.json"):
+            archive.add(scratch / name, name)
+
+
 def _schedule_backup(machine):
     for words in (
         ("set-public-url", PUBLIC_URL),
@@ -193,12 +252,12 @@ def _make_encrypted_backup(machine):
 
 
 @contextmanager
-def _machines(*python):
+def _machines(python):
     shutil.rmtree(FIXED_BACKUP, ignore_errors=True)  # a killed test leaves it behind
     with ExitStack() as stack:
         stack.callback(shutil.rmtree, FIXED_BACKUP, ignore_errors=True)
         yield {
-            name: stack.enter_context(closing(ServiceMachine(URLS.get(name, ""), *python)))
+            name: stack.enter_context(closing(ServiceMachine(URLS.get(name, ""), python)))
             for name in (*URLS, "laptop")
         }
 

@@ -31,6 +31,10 @@ LATER_STATES = (
     ("mirrored", "push-mirror", data.record_mirrored),
     ("restored", "take-over", data.record_restored),
     ("archived", "manual", data.record_archived),
+    ("reviewed", "repo reviews", data.record_reviewed),
+    ("unfinalized", "repo reviews", data.record_unfinalized),
+    ("listless", "repo reviews", data.record_listless),
+    ("listing", "repo reviews", data.record_listing),
 )
 """Each state, a command that came with the first release that has the state, and its recorder."""
 
@@ -55,6 +59,8 @@ def record(release, checkout, scratch):
                 record_state(cluster, target)
     if data.has_command(cluster, "setup") and release not in having("setup"):
         machines.record(python, target, scratch / "setup")
+    if data.has_command(cluster, "repo reviews") and release not in having("timer"):
+        machines.record_timer(python, target, scratch / "timer")
     _write(
         target / "declared.txt",
         interface.declared(python, checkout) | interface.documented_events(checkout),

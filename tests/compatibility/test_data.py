@@ -5,7 +5,7 @@ import hmac
 import json
 import shutil
 import tomllib
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import replace
 from itertools import product
 from operator import itemgetter
@@ -13,7 +13,16 @@ from operator import itemgetter
 import pytest
 from standardwebhooks import Webhook
 
-from tests.compatibility import deferred, interface, level_4, level_5, machines, metadata, receiver
+from tests.compatibility import (
+    deferred,
+    interface,
+    level_4,
+    level_5,
+    lists,
+    machines,
+    metadata,
+    receiver,
+)
 from tests.compatibility.checks import check_no_data_was_given_up, clone
 from tests.compatibility.fixtures import (
     FAR_NODE,
@@ -160,6 +169,38 @@ def test_a_list_on_disk_is_read_and_edited_before_and_after_the_cluster_is_final
         cluster.cli("backup", "verify", "backup")
 
 
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("unfinalized"))
+@pytest.mark.xdist_group("webhook port")
+def test_a_cluster_that_was_never_finalized_has_all_its_data(release, tmp_path):
+    with opened(release, "unfinalized", tmp_path) as (cluster, deliveries):
+        assert cluster.read(1, "/health")["level"] == cluster.expected["level"]
+        check_finalization(cluster, deliveries)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("listless"))
+@pytest.mark.xdist_group("webhook port")
+def test_a_cluster_without_lists_has_all_its_data_and_can_build_them(release, tmp_path):
+    with opened(release, "listless", tmp_path) as (cluster, deliveries):
+        assert lists.steps(cluster) == []
+        cluster.cli("repo", "trash", "--days", "7")
+        check_lists(cluster)
+        check_finalization(cluster, deliveries)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("release", having("listing"))
+@pytest.mark.xdist_group("webhook port")
+def test_a_cluster_that_was_building_its_lists_has_all_its_data_and_completes_them(
+    release, tmp_path
+):
+    with opened(release, "listing", tmp_path) as (cluster, deliveries):
+        assert cluster.expected["list_steps"] == lists.INTERRUPTED
+        check_lists(cluster)
+        check_finalization(cluster, deliveries)
+
+
 @pytest.mark.slow
 @pytest.mark.long
 @pytest.mark.parametrize("release", having("grown"))
@@ -268,6 +309,34 @@ def check_restore(old, folder):
         check_metadata(cluster, 2)
         write_metadata(cluster, "restored")
         check_chosen_secret(cluster, deliveries, push(cluster))
+
+
+@contextmanager
+def opened(release, state, folder):
+    """Yields the running cluster, whose data has been checked, and its hooks' deliveries."""
+    with receiver.receiving() as deliveries, closing(unpack(release, state, folder)) as cluster:
+        cluster.settings = receiver.SETTINGS
+        cluster.up()
+        cluster.wait_ready()
+        check_node(cluster, 1)
+        yield cluster, deliveries
+
+
+def check_finalization(cluster, deliveries):
+    assert cluster.cli("upgrade", "finalize", "--json").json()["state"] == "finalized"
+    check_node(cluster, 3)
+    check_no_data_was_given_up(cluster)
+    check_webhooks(cluster, deliveries, push(cluster))
+    cluster.cli("verify")
+    cluster.cli("audit")
+
+
+def check_lists(cluster):
+    wait(lambda: "complete" in lists.steps(cluster), TIMEOUT_S, "the lists are complete", 0.5)
+    for node in cluster.nodes:
+        names = (each["repo_id"] for each in cluster.read(node, "/repos")["repositories"])
+        listed = {name for name in names if not name.startswith("gitquorum/")}
+        assert listed == cluster.expected["repositories"].keys()
 
 
 def start(cluster):

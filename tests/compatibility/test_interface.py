@@ -1,4 +1,4 @@
-"""A program that was written against a release keeps working."""
+"""A program that was written against a release keeps working, except for the intended breaks."""
 
 import ast
 import json
@@ -11,23 +11,41 @@ from pathlib import Path
 import pytest
 
 from node.config import Config
-from tests.compatibility import checkout, interface
+from tests.compatibility import checkout, interface, machines
 from tests.compatibility.checkout import PACKAGES, ROOT
-from tests.compatibility.fixtures import LATEST, RELEASES, long_unless_latest, richest, unpack
+from tests.compatibility.fixtures import (
+    LATEST,
+    RELEASES,
+    extract,
+    having,
+    long_unless_latest,
+    richest,
+    unpack,
+)
 from tests.support.values.ssh import need
 
-OBSOLETE_EVENTS = {
-    "not noted as applied",
-    "the process of a slow fetch did not end well",
-    "git judges every pack from now on",
-    "git refused a plain pack",
+INTENDED_BREAKS = {
+    "Four steps that could fail are gone, and so are the events that reported their failures.": [
+        "event not noted as applied",
+        "event the process of a slow fetch did not end well",
+        "event git judges every pack from now on",
+        "event git refused a plain pack",
+    ],
+    "An import counts the pull requests of a gitquorum source, so this list is empty.": [
+        "$URL/alice copies --jobs 2 --json => $.left_behind.pull_requests.uncounted_in[]",
+    ],
 }
-"""Log events that were removed together with the steps whose failures they reported."""
-UNCOUNTED_PULL_REQUESTS = (
-    "gitquorum repo import --all $URL/alice copies --jobs 2 --json"
-    " => $.left_behind.pull_requests.uncounted_in[]: string"
-)
-"""This list still exists. It is now empty for a gitquorum source, which lists its pull requests."""
+"""Maps what users gain to the facts that are given up for it, in every release.
+
+A failing test prints one lost fact in each line. To give it up, copy the line, or a part of it. An
+entry covers every fact that contains its text. The changelog must give the upgrade step.
+"""
+BROKEN_TEXTS = [text for texts in INTENDED_BREAKS.values() for text in texts]
+
+
+def assert_only_intended(gone):
+    unintended = [fact for fact in sorted(gone) if not any(text in fact for text in BROKEN_TEXTS)]
+    assert not unintended, "\n".join(["These facts no longer hold:", *unintended])
 
 
 def declared_by(release, kind):
@@ -41,16 +59,28 @@ def declared_by(release, kind):
 
 
 @pytest.mark.slow
+def test_every_intended_break_names_a_recorded_fact(tmp_path):
+    facts = set()
+    for release in RELEASES:
+        facts |= interface.recorded(release, "declared") | interface.recorded(release, "observed")
+    for release in having("setup"):
+        facts |= facts_of(extract(release, "setup", tmp_path / release).get("calls", {}))
+    recorded = "\n".join(facts)
+    assert [text for text in BROKEN_TEXTS if text not in recorded] == []
+
+
+@pytest.mark.slow
 def test_every_declared_interface_of_earlier_releases_still_exists():
     present = interface.declared(sys.executable, ROOT)
+    gone = set()
     for release in RELEASES:
         earlier = {
             fact
             for fact in interface.recorded(release, "declared")
             if not fact.startswith(("event ", "value "))
         }
-        gone = interface.missing(earlier, present)
-        assert not gone, "\n".join([release, *gone])
+        gone.update(interface.missing(earlier, present))
+    assert_only_intended(gone)
 
 
 @pytest.mark.parametrize("release", RELEASES)
@@ -76,14 +106,8 @@ def test_the_name_of_every_log_event_is_still_in_the_source():
         for node in ast.walk(ast.parse(path.read_text()))
         if isinstance(node, ast.Constant) and isinstance(node.value, str)
     }
-    assert (
-        sorted(
-            {event for release in RELEASES for event in declared_by(release, "event")}
-            - strings
-            - OBSOLETE_EVENTS
-        )
-        == []
-    )
+    events = {event for release in RELEASES for event in declared_by(release, "event")}
+    assert_only_intended(f"event {event}" for event in events - strings)
 
 
 @pytest.mark.slow
@@ -107,9 +131,20 @@ def test_the_command_works_with_nodes_of_the_latest_release(tmp_path):
     )
 
 
+@pytest.mark.long
+@pytest.mark.cluster
+@pytest.mark.xdist_group("webhook port")
+@pytest.mark.parametrize("release", machines.WITH_SCHEDULE)
+def test_the_commands_of_a_machine_answer_as_in_earlier_releases(release, tmp_path):
+    with machines.unpacked(release, tmp_path) as ((first, second, _), _, expected):
+        machines.start(first, second)
+        present = machines.observed(first, expected["calls"])
+    assert_only_intended(interface.missing(facts_of(expected["calls"]), facts_of(present)))
+
+
 def assert_unchanged(release, nodes_python=""):
     need("ssh-keygen", "git-lfs")
-    earlier = interface.recorded(release, "observed") - {UNCOUNTED_PULL_REQUESTS}
+    earlier = interface.recorded(release, "observed")
     made = {fact.partition(" => ")[0] for fact in earlier}
     calls = [call for call in interface.CALLS if call in made]
     # Avoids tmpfs, where a node cannot tell whether the disk is encrypted.
@@ -118,4 +153,9 @@ def assert_unchanged(release, nodes_python=""):
             unpack(release, richest(release), Path(folder)), nodes_python=nodes_python
         )
         gone = interface.missing(earlier, interface.observed(cluster, release, calls))
-    assert not gone, "\n".join(gone)
+    assert_only_intended(gone)
+
+
+def facts_of(calls):
+    """Writes the fields that a machine's commands have returned in the form of ``observed.txt``."""
+    return {f"gitquorum {call} => {field}" for call, fields in calls.items() for field in fields}

@@ -8,17 +8,10 @@ import pytest
 
 from node.backup.folder.backup_set import BackupSet
 from node.common.platform.operator_files import read_schedule
-from tests.compatibility import interface, machines
-from tests.compatibility.fixtures import RELEASES, TIMEOUT_S
-from tests.support.cluster.harness import run
-from tests.support.waiting import wait
+from tests.compatibility import machines
+from tests.compatibility.fixtures import having
+from tests.compatibility.machines import LAST_WITH_TIMER, WITH_SCHEDULE, finalize, run_backup_unit
 
-COMMAND = "command gitquorum schedule-backup"
-WITH_SCHEDULE = [
-    release for release in RELEASES if COMMAND in interface.recorded(release, "declared")
-]
-WITH_TIMER = WITH_SCHEDULE[:1]
-"""From 0.7.0 on, the cluster stores the schedule and runs it."""
 WITHOUT_TIMER = WITH_SCHEDULE[1:]
 
 pytestmark = [
@@ -28,7 +21,7 @@ pytestmark = [
 ]
 
 
-@pytest.mark.parametrize("release", WITH_TIMER)
+@pytest.mark.parametrize("release", [LAST_WITH_TIMER])
 def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_finalized(
     release, tmp_path
 ):
@@ -40,10 +33,10 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
         assert recorded.good_at_s
         machines.start(*servers)
 
-        run_unit(first)
+        run_backup_unit(first)
         assert BackupSet(backup).numbers() == [1, 2]
         finalize(first)
-        run_unit(first)
+        run_backup_unit(first)
         assert BackupSet(backup).numbers() == [2, 3]
         assert read_schedule(first.folder).good_at_s != recorded.good_at_s
         assert first.run("backup", "verify", str(backup)).code == 0
@@ -52,6 +45,32 @@ def test_the_old_unit_adds_to_the_old_folder_before_and_after_the_cluster_is_fin
         assert {"gitquorum-backup.service", "gitquorum-backup.timer"} <= set(os.listdir(units))
         assert first.run("schedule-backup", "--off", "--yes").code == 0
         assert not list(units.glob("gitquorum-backup.*"))
+
+
+@pytest.mark.parametrize("release", having("timer"))
+def test_a_timer_that_the_cluster_has_stored_keeps_running_until_a_schedule_replaces_it(
+    release, tmp_path
+):
+    with machines.unpacked(release, tmp_path, "timer") as (servers, laptop, expected):
+        first = servers[0]
+        backup = machines.backup_of(first)
+        assert BackupSet(backup).numbers() == [1, 2]
+        machines.start(*servers)
+        assert machines.stored_schedules(first) == expected["schedules"]
+        assert [each["timer"] for each in expected["schedules"]] == [True]
+
+        finalize(first)
+        assert machines.clone(laptop, servers[1], tmp_path / "work").tip() == expected["main"]
+        run_backup_unit(first)
+        assert BackupSet(backup).numbers()[-1] == 3
+        for words in (("backup", "verify", str(backup)), ("verify",), ("audit",)):
+            result = first.run(*words)
+            assert result.code == 0, result.err
+
+        replaced = first.run("schedule-backup", str(backup), "--keep", "2", "--yes")
+        assert replaced.code == 0, replaced.err
+        assert [each["timer"] for each in machines.stored_schedules(first)] == [False]
+        assert not list(first.unit.parent.glob("gitquorum-backup.*"))
 
 
 @pytest.mark.parametrize("release", WITHOUT_TIMER)
@@ -101,31 +120,6 @@ def check_restore(release, tmp_path, source_of):
         settings = tomllib.loads((first.folder / "node.toml").read_text())
         assert settings["public_url"] == machines.PUBLIC_URL
         assert machines.clone(laptop, first, tmp_path / "work").tip() == expected["main"]
-
-
-@pytest.mark.parametrize("release", WITH_SCHEDULE)
-def test_the_commands_of_a_machine_answer_as_in_earlier_releases(release, tmp_path):
-    with machines.unpacked(release, tmp_path) as ((first, second, _), _, expected):
-        machines.start(first, second)
-        present = machines.observed(first, expected["calls"])
-    for call, earlier in expected["calls"].items():
-        assert not interface.missing(set(earlier), set(present[call])), call
-
-
-def finalize(machine):
-    wait(
-        lambda: machine.run("upgrade", "finalize").code == 0,
-        TIMEOUT_S,
-        "the cluster is finalized",
-        1,
-    )
-
-
-def run_unit(machine):
-    started = run(
-        ["systemctl", "start", "gitquorum-backup"], machine.environment, machine.root, ok=False
-    )
-    assert started.code == 0, (machine.root / "log").read_text()
 
 
 def shared_keys(machine):

@@ -15,7 +15,8 @@ RELEASES = Path(__file__).parents[2] / "compatibility" / "releases"
 
 
 @pytest.mark.parametrize(
-    "release", ["bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f", "066be479", "436b9e9b"]
+    "release",
+    ["bc91165", "0252c061", "9500abfe", "7146d9fd", "1097801f", "066be479", "436b9e9b", "304b2fc5"],
 )
 def test_pruning_keeps_every_file_that_the_backup_of_a_release_needs(release, tmp_path):
     with tarfile.open(RELEASES / release / "clean.tar.xz") as archive:
