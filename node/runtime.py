@@ -131,7 +131,6 @@ from node.service.lfs.in_bucket import BucketUpkeep
 from node.service.lfs.locks import LockService
 from node.service.lfs.missing import MissingFiles
 from node.service.lfs.relatives import Relatives
-from node.service.metadata.lfs_usage import LfsUsage
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.offboarding.cleanup import Cleanup
@@ -156,6 +155,7 @@ from node.service.sick_network import SickNetwork
 from node.service.slow_disk import SlowDisk
 from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
+from node.service.write.locked_files import LockedFiles
 from node.service.write.outcomes import Outcomes
 from node.service.write.protection import Protector
 from node.service.write.push import Pushes
@@ -762,6 +762,7 @@ class GitServices:
             access=access,
             quotas=quotas,
         )
+        self.locked_files = LockedFiles(replicas, access, replication.history)
         self.pushes = Pushes(
             env=env,
             storage=storage,
@@ -773,7 +774,7 @@ class GitServices:
             writes=writes,
             quotas=quotas,
             files=self.lfs,
-            usage=LfsUsage(self.metadata, self.contents),
+            locks=self.locked_files,
         )
         statuses = RequiredStatuses(reads, self.metadata, access)
         self.protector = Protector(env.config, storage.journal, replicas, access, statuses)
@@ -851,6 +852,7 @@ class Administration:
             reads=reads,
             carrier=self.carrier,
             protector=git.protector,
+            locks=git.locked_files,
             transitions=self.names.transitions,
         )
         self.outposts = Scheduler(env, storage, cluster, for_outposts)

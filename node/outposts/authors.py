@@ -1,5 +1,5 @@
 """Checks the authors of ref updates at an outpost against the home repository's current access
-rights and rules (H6)."""
+rights, rules and locks (H6)."""
 
 from collections.abc import Mapping, Sequence
 
@@ -9,10 +9,11 @@ from node.outposts.ref_history import Admission, Move
 from node.ports.errors import AccessRefused
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import RefName
+from node.protocol.model.ids import RefName, RepoId
 from node.protocol.model.names import NODE_PREFIXES, RepositoryName
 from node.service.access.authorizer import Access
 from node.service.write.command import Refusals
+from node.service.write.locked_files import LockedFiles
 from node.service.write.protection import REWINDS_MAX, ProtectionVerdict, Protector
 from node.service.write.revalidation import Revalidation
 
@@ -22,12 +23,20 @@ class Authors:
     in the home repository."""
 
     def __init__(
-        self, access: Access, protector: Protector, home: RepositoryName, credentials: Credentials
+        self,
+        access: Access,
+        protector: Protector,
+        locks: LockedFiles,
+        home: RepositoryName,
+        outpost: RepoId,
+        credentials: Credentials,
     ) -> None:
         self.refusals: Refusals = {}
         self._access = access
         self._protector = protector
+        self._locks = locks
         self._home = home
+        self._outpost = outpost
         self._credentials = credentials
         self._moved_by: dict[Who, set[RefName]] = {}
         self._allowed: set[RefUpdate] = set()
@@ -67,7 +76,7 @@ class Authors:
     async def check(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
     ) -> ProtectionVerdict:
-        """Applies branch protection and the ``pre_receive`` hook.
+        """Applies branch protection, the ``pre_receive`` hook and locks.
         If the hook refuses the push, reruns the hook per ref."""
         head = None
         refusals = Refusals()
@@ -95,6 +104,15 @@ class Authors:
                     batches += ([each] for each in batch if each.ref in verdict.refusals)
                 else:
                     refusals |= verdict.refusals
+
+            refusals |= await self._locks.refusals(
+                self._home.key,
+                who.name,
+                [each for each in own if each.ref not in refusals],
+                quarantine,
+                revalidation,
+                outpost=self._outpost,
+            )
 
         self.refusals |= refusals
         self._allowed.update(each for each in moves if each.ref not in refusals)

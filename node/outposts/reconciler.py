@@ -50,6 +50,7 @@ from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.repositories.transitions import Transitions
+from node.service.write.locked_files import LockedFiles
 from node.service.write.protection import Protector
 
 PAGE = 1000
@@ -70,6 +71,7 @@ class ReconcilerServices:
     reads: Reads
     carrier: Carrier
     protector: Protector
+    locks: LockedFiles
     transitions: Transitions
 
 
@@ -296,7 +298,14 @@ class Reconciler:
         """Sends these ref moves home, and returns the resulting state of both repositories."""
         actors = next(iter(moves.values())).actors
         self._failed.add(actors)
-        authors = Authors(self._parts.access, self._parts.protector, self._home, self._credentials)
+        authors = Authors(
+            access=self._parts.access,
+            protector=self._parts.protector,
+            locks=self._parts.locks,
+            home=self._home,
+            outpost=ends.outpost.repository,
+            credentials=self._credentials,
+        )
         if not self._parts.access.open:
             await self._parts.access.refresh()
         await authors.admit(moves)

@@ -101,6 +101,7 @@ class Remote:
     token: str = field(repr=False)
     user: str = ""
     """The user name that goes with the token, if the mirror has one. ``url`` never contains it."""
+    push_options: tuple[str, ...] = ()
 
 
 class RefWrite(NamedTuple):
@@ -122,6 +123,8 @@ class Targets(Protocol):
         """Lists the refs as a pusher sees them, which proves that the token may write.
         If ``object_format`` is given, the target must have it."""
         ...
+
+    async def is_gitquorum(self, remote: Remote) -> bool: ...
 
     async def upload(self, remote: Remote, files: Sequence[LargeFile], read: ReadFile) -> None:
         """Uploads those of a batch of large files that the target lacks, in order. It stops at the

@@ -13,7 +13,7 @@ from collections.abc import (
 )
 from pathlib import Path
 from types import TracebackType
-from typing import Protocol
+from typing import NamedTuple, Protocol
 
 from node.ports.large_files import FileStore
 from node.ports.object_checker import IntegrityChecker
@@ -40,6 +40,14 @@ It is awaited before git reads them for a push (F2)."""
 
 async def already_on_disk() -> None:
     """A no-op ``WriteOut``, for a repository whose objects are all on disk."""
+
+
+class FileVersion(NamedTuple):
+    """What a commit has at a path."""
+
+    path: str
+    blob: Oid
+    """It consists of zeros if the file is deleted."""
 
 
 class Quarantine(Protocol):
@@ -94,10 +102,37 @@ class Quarantine(Protocol):
         """
         ...
 
-    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
+    async def pointers(self, *, are_expected: bool = True) -> Mapping[Oid, Digest]:
         """Finds the LFS pointers in the packs, and maps each pointer to its large file (L4). Call
-        this method only before ``promote``. If ``with_git`` is false, packs that are too large to
-        read in memory are skipped."""
+        this method only before ``promote``. Unless pointers ``are_expected``, git searches a pack
+        of ordinary size only if a scan without git has found one."""
+        ...
+
+    async def lfs_urls(self, commits: Sequence[Oid]) -> set[str]:
+        """Returns the servers that ``.lfsconfig`` names in these commits. Of many versions of that
+        file, only the first are read."""
+        ...
+
+    async def differences(
+        self, old: Oid | None, new: Oid, is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        """Returns the versions in commit ``new`` of the wanted paths that differ from ``old``.
+        A rename is a deletion and an addition. ``is_wanted`` is called in a thread.
+
+        Raises:
+            PackRefused: a commit is missing.
+        """
+        ...
+
+    async def versions_between(
+        self, tips: Collection[Oid], known: Collection[Oid], is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        """Like ``differences``, for each commit that ``tips`` reach and ``known`` do not, compared
+        with its parents. Missing objects in these arguments are ignored."""
+        ...
+
+    async def has_file(self, commit: Oid, path: str) -> bool:
+        """``path`` must have no control characters."""
         ...
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:

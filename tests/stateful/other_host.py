@@ -82,6 +82,9 @@ class _Targets(FakeTargets):
     async def pointed_to(self, register, tips, known):
         return await self._git.pointed_to(register, tips, known)
 
+    async def is_gitquorum(self, remote):
+        return False
+
     async def upload(self, remote, files, read):
         await self._host.refs_for(self._node, remote)
         for file in files:

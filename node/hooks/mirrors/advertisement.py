@@ -20,6 +20,7 @@ class Advertisement:
     refs: dict[str, Oid]
     object_formats: set[str]
     """An empty repository may accept several."""
+    is_gitquorum: bool
 
     @classmethod
     def parse(cls, body: bytes) -> Self:
@@ -35,14 +36,17 @@ class Advertisement:
 
         refs = {}
         formats = set()
+        is_gitquorum = False
         for line in lines:
             text, _, capabilities = line.partition("\0")
             for capability in capabilities.split():
                 if capability.startswith("object-format="):
                     formats.add(capability.removeprefix("object-format="))
+                elif capability.startswith("agent=gitquorum/"):
+                    is_gitquorum = True
             if found := _REF.fullmatch(text):
                 refs[found[2]] = Oid(found[1])
-        return cls(refs, formats or {ObjectFormat.SHA1.value})
+        return cls(refs, formats or {ObjectFormat.SHA1.value}, is_gitquorum)
 
 
 def _lines(packets: Protocol) -> list[str]:

@@ -49,15 +49,7 @@ class HttpTargets:
         self._session: aiohttp.ClientSession | None = None
 
     async def refs(self, remote: Remote, object_format: ObjectFormat | None) -> Mapping[str, Oid]:
-        body = await self._advertisement(remote)
-        try:
-            found = await offloaded(body, lambda: Advertisement.parse(body))
-        except ValueError:
-            raise MirrorFailed(
-                Cause.TARGET_UNSUITABLE,
-                f"the target {remote.url} does not answer like a Git repository: "
-                "add the mirror with the URL that git pushes to",
-            ) from None
+        found = await self._parsed_advertisement(remote)
         if object_format and object_format.value not in found.object_formats:
             raise MirrorFailed(
                 Cause.TARGET_UNSUITABLE,
@@ -65,6 +57,20 @@ class HttpTargets:
                 f"create it again with the format {object_format.value}",
             )
         return found.refs
+
+    async def is_gitquorum(self, remote: Remote) -> bool:
+        return (await self._parsed_advertisement(remote)).is_gitquorum
+
+    async def _parsed_advertisement(self, remote: Remote) -> Advertisement:
+        body = await self._advertisement(remote)
+        try:
+            return await offloaded(body, lambda: Advertisement.parse(body))
+        except ValueError:
+            raise MirrorFailed(
+                Cause.TARGET_UNSUITABLE,
+                f"the target {remote.url} does not answer like a Git repository: "
+                "add the mirror with the URL that git pushes to",
+            ) from None
 
     async def upload(self, remote: Remote, files: Sequence[LargeFile], read: ReadFile) -> None:
         """Implements git-lfs's batch API, with its basic transfer."""

@@ -11,6 +11,7 @@ branch overtakes it instead, with a writer of its own.
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from http import HTTPStatus
 from typing import TypeVar
 
@@ -19,6 +20,7 @@ from node.hooks.mirrors.failures import PIECE_BYTES, SMALL_BYTES, Attempt, Faile
 from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed, ReadFile, RefWrite, Remote
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
+from node.protocol.model.lfs import MISSING_FILES_OPTION
 from node.protocol.model.names import PIECES_PREFIXES
 from node.protocol.model.register import Register
 
@@ -227,6 +229,8 @@ class Writer:
         error = await self._upload_all(paths.keys() - missing.keys(), paths)
         if error:
             return dict.fromkeys(attempt.writes, error)
+        if missing:
+            await self._allow_missing_files()
 
         failed = await self._push_in_pieces(attempt)
         written = {each.new for each in attempt.writes if each not in failed} - {ZERO_OID}
@@ -238,6 +242,12 @@ class Writer:
             attempt.missing = missing.keys()
             attempt.size_bytes = await self._size(attempt.tips)
         return failed
+
+    async def _allow_missing_files(self) -> None:
+        """Another cluster would refuse the pointers to files that this one lacks (L4)."""
+        self._check()
+        if not self._remote.push_options and await self._targets.is_gitquorum(self._remote):
+            self._remote = replace(self._remote, push_options=(MISSING_FILES_OPTION,))
 
     async def _upload_all(
         self, names: Collection[Digest], paths: Mapping[Digest, str]

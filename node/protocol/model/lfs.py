@@ -20,6 +20,8 @@ LOCKS_MAX = 10_000
 PATH_BYTES_MAX = 1024
 SIZES = range(100, 1025)
 """The possible sizes of a pointer, in bytes."""
+MISSING_FILES_OPTION = "missing-files"
+"""The push option that allows a push whose large files are missing."""
 
 _VERSION = re.compile(rb"(?:\A\s*|\Aext-[^\0]*\n)version \S*(?:git-lfs|hawser|git-media)")
 _FILE = re.compile(rb"\soid sha256:([0-9a-f]{64})\s")
@@ -82,8 +84,7 @@ def _size(listed: ListedFile | None) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Lock:
-    """An advisory lock on a path that a user is editing. git-lfs respects it; nodes do not enforce
-    it."""
+    """A lock on a path that a user is editing. Other accounts cannot change that file (L11)."""
 
     id: str
     path: str

@@ -11,10 +11,11 @@ from unicodedata import normalize
 def other_spelling(path: str, locked: Iterable[str], distinct: Collection[str]) -> str | None:
     """Returns a locked path that may name the same file as ``path``.
     The paths in ``distinct`` are known to name other files."""
-    folded = _folded(path)
-    alike = (each for each in locked if _folded(each) == folded)
+    wanted = folded(path)
+    alike = (each for each in locked if folded(each) == wanted)
     return min((each for each in alike if each != path and each not in distinct), default=None)
 
 
-def _folded(path: str) -> str:
+def folded(path: str) -> str:
+    """Returns the form that all spellings of a path share."""
     return normalize("NFC", path).lower()

@@ -81,6 +81,7 @@ class ClientPushes:
             await self._access.require(by, Right.ADMIN)
             if await self._is_part_of_restore(request):
                 client.obeys_quotas = False
+                client.obeys_locks = False
                 if by.operator:
                     client.obeys_pre_receive = False
                     request = replace(request, source_bytes=RESTORED_PACK_BYTES)

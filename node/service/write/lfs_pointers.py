@@ -1,26 +1,24 @@
-"""Finds LFS pointers in a push that refer to missing files (L4). A repository that has ever stored
-a file of Git LFS refuses such a push. Any other repository accepts the push with a warning, because
-the files may be uploaded later, or be kept elsewhere."""
+"""Finds LFS pointers in a push that refer to missing files (L4). Such a push is refused, unless
+``.lfsconfig`` names another place for the repository's large files."""
 
+import re
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import Protocol
+from urllib.parse import urlsplit
 
 from node.access.rules import Credential
+from node.config import Config
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import Digest
+from node.protocol.model.lfs import MISSING_FILES_OPTION
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.replica.replicas import Replicas
 from node.replica.transfer.availability import FileAvailability
 from node.service.write.revalidation import Revalidation
 
-OPTION = b"missing-files"
-"""``git push -o missing-files`` allows a push whose large files are missing, and suppresses the
-warning."""
-MOVE_BYTES = 8 * 1024**2
-"""A pack of at least this size counts as a migration.
-Searching it for LFS pointers is much faster than receiving it."""
+OPTION = MISSING_FILES_OPTION.encode()
 
 
 class Adopter(Protocol):
@@ -35,25 +33,6 @@ class Adopter(Protocol):
     def availability(self) -> FileAvailability: ...
 
 
-class Usage(Protocol):
-    """Tells the files of Git LFS from release assets.
-    ``service/metadata/lfs_usage.py`` implements this protocol."""
-
-    async def keeps_files_here(self, register: Register) -> bool: ...
-
-
-def looks_like_a_move(
-    register: Register, updates: Sequence[RefUpdate], quarantine: Quarantine
-) -> bool:
-    """Whether the push looks like a migration.
-    Other pushes do not justify running git just to warn about missing files."""
-    return (
-        not register.refs
-        or len(updates) > 2
-        or sum(pack.size_bytes for pack in quarantine.packs) >= MOVE_BYTES
-    )
-
-
 async def lacking_files(
     replicas: Replicas,
     name: RepositoryName,
@@ -62,13 +41,13 @@ async def lacking_files(
     adopt: Callable[[Register, Collection[Digest]], Awaitable[Register]] | None,
     availability: FileAvailability,
     *,
-    with_git: bool,
+    are_expected: bool,
 ) -> set[Digest]:
     """Returns the large files that the push needs and the repository lacks or has lost (L8).
     ``adopt`` first adds files from related repositories. Only new pointers count, because git also
-    copies existing objects into a pack as delta bases. If ``with_git`` is false, the pack is
-    searched only if it can be read in memory."""
-    pointers = await quarantine.pointers(with_git=with_git)
+    copies existing objects into a pack as delta bases. ``Quarantine.pointers`` explains
+    ``are_expected``."""
+    pointers = await quarantine.pointers(are_expected=are_expected)
     if not pointers:
         return set()
 
@@ -95,21 +74,49 @@ async def lacking_files(
     return {file for file in files if file in lost or file not in register.files}
 
 
+async def keeps_files_elsewhere(
+    config: Config,
+    name: RepositoryName,
+    register: Register,
+    updates: Sequence[RefUpdate],
+    quarantine: Quarantine,
+) -> bool:
+    """Whether ``.lfsconfig`` names another server or repository. The pushed commits count, and so
+    does the default branch, because git-lfs reads that file from the client's work tree."""
+    tips = {update.ref: update.new for update in updates if not update.deletes}
+    if register.head in register.refs:
+        tips = {register.head: register.refs[register.head].oid} | tips
+    urls = await quarantine.lfs_urls(list(tips.values()))
+    return any(not _is_own(config, name, url) for url in urls)
+
+
+def _is_own(config: Config, name: RepositoryName, url: str) -> bool:
+    """Whether the URL names this repository, at an address that this node knows."""
+    has_scheme = "://" in url
+    try:
+        parts = urlsplit(url if has_scheme else f"ssh://{url.replace(':', '/', 1)}")
+        port = parts.port
+    except ValueError:
+        return False
+    own_ports = {urlsplit(each).port for each in (*config.urls.values(), config.client_url)}
+    is_own_port = parts.scheme == "ssh" or port is None or port in own_ports
+    path = rf"/{re.escape(str(name))}(\.git)?(/info/lfs)?/?$"
+    is_own_path = bool(re.search(path, parts.path, re.IGNORECASE))
+    return parts.hostname in config.hosts and is_own_port and is_own_path
+
+
 def refusal(files: Collection[Digest]) -> str:
     advice = (
-        "run git lfs install, and push again; if a file is lost for good, "
-        f"push with -o {OPTION.decode()}"
+        "run git lfs push --all with this remote, and push again; "
+        f"if a file is lost or kept elsewhere, push with -o {MISSING_FILES_OPTION}"
     )
     return f"{_subject(files)} not uploaded: {advice}"
 
 
-def warning(files: Collection[Digest], name: RepositoryName) -> str:
+def warning(files: Collection[Digest]) -> str:
     return (
-        f"warning: this push points to files in Git LFS, but {_subject(files)} not uploaded.\n"
-        "warning: fetch the files from the old server (git lfs fetch --all), and upload them (git "
-        "lfs push --all NEW_URL).\n"
-        "warning: keep the old server until this command lists no file: "
-        f"gitquorum lfs missing {name}"
+        f"warning: {_subject(files)} not uploaded here, "
+        "so clones depend on the server that .lfsconfig names."
     )
 
 

@@ -5,6 +5,7 @@ independent of HTTP.
     receive    git checks the pack in a quarantine                          ``quarantine.py``
     examine    each new value exists, and its ref may point at it           ``ref_targets.py``
     protect    the repository's rules and the operator's program allow it   ``protection.py``
+    respect    it changes no file that another account has locked (L11)     ``locked_files.py``
     reserve    its pack fits into the quotas                                ``quotas.py``
     complete   during a GC, add needed objects that no ref reaches (K3)     ``completion.py``
     point      the repository has the large files that the push needs (L4)  ``lfs_pointers.py``
@@ -61,12 +62,12 @@ from node.service.read.reads import Reads
 from node.service.write.command import PushRequest, Refusals
 from node.service.write.lfs_pointers import (
     Adopter,
-    Usage,
+    keeps_files_elsewhere,
     lacking_files,
-    looks_like_a_move,
     refusal,
     warning,
 )
+from node.service.write.locked_files import LockedFiles
 from node.service.write.pusher import Pusher
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
@@ -105,8 +106,7 @@ class _Push:
     dropped: int = 0
     """The value of ``Register.dropped`` when the pack was validated (L5)."""
     has_files: bool = False
-    """Whether the repository has ever stored a large file.
-    If so, LFS pointers must be checked (L4)."""
+    """Whether the repository has ever stored a large file."""
     may_use_garbage: bool = False
     """Whether git may have validated the pack against objects that a GC will remove."""
     lacking: Set[Digest] = frozenset()
@@ -133,7 +133,7 @@ class Pushes:
         writes: Writes,
         quotas: QuotaService,
         files: Adopter,
-        usage: Usage,
+        locks: LockedFiles,
     ) -> None:
         self._env = env
         self._storage = storage
@@ -145,7 +145,7 @@ class Pushes:
         self._writes = writes
         self._quotas = quotas
         self._files = files
-        self._usage = usage
+        self._locks = locks
         self._subscribers: list[BeforePush] = []
 
     def subscribe(self, subscriber: BeforePush) -> None:
@@ -296,7 +296,7 @@ class Pushes:
             push.may_use_garbage = True
 
     async def _examine(self, push: _Push, quarantine: Quarantine) -> None:
-        """Refuses each update whose new value is invalid, or which violates a protection rule."""
+        """Refuses each update whose new value is invalid, or which violates a rule or a lock."""
         fitting, faults = await quarantine.examine(push.updates)
         if faults and await push.revalidation.recover_from("; ".join(faults.values())):
             fitting, faults = await quarantine.examine(push.updates)
@@ -308,6 +308,15 @@ class Pushes:
             verdict = await push.pusher.protect(fitting, quarantine, push.revalidation)
             push.head = verdict.head
             refusals |= verdict.refusals
+        if push.pusher.obeys_locks:
+            refusals |= await self._locks.refusals(
+                push.request.name.key,
+                push.pusher.actor,
+                [update for update in fitting if update.ref not in refusals],
+                quarantine,
+                push.revalidation,
+                merged=push.pusher.merged,
+            )
         push.updates = [update for update in fitting if update.ref not in refusals]
         push.refusals |= refusals
 
@@ -339,7 +348,7 @@ class Pushes:
             outcome = await self._submit(push, prepared)
 
         if push.lacking and outcome.kind in (OutcomeKind.COMMITTED, OutcomeKind.UNKNOWN):
-            push.request.say(warning(push.lacking, push.request.name))
+            push.request.say(warning(push.lacking))
         if push.refusals:
             outcome = replace(outcome, rejections=(*push.refusals.items(), *outcome.rejections))
             # A repeat of this push takes the reasons from the record (D2).
@@ -354,7 +363,7 @@ class Pushes:
             await self._complete(push, quarantine)
 
         push.lacking = await self._lacking_files(push, quarantine)
-        if push.lacking and await self._requires_files(push):
+        if push.lacking and await self._requires_files(push, quarantine):
             reason = refusal(push.lacking) + push.revalidation.lag_note
             if not push.updates:
                 return _rejected(push.txn, {}, reason)
@@ -389,29 +398,23 @@ class Pushes:
         if push.pusher.may_lack_files or not (push.has_files or by):
             return set()
         adopt = partial(self._files.adopt, by=by) if by else None
-        try:
-            register = (await self._replicas.get(name.key)).register
-            with_git = push.has_files or looks_like_a_move(register, push.updates, quarantine)
-            return await lacking_files(
-                self._replicas,
-                name,
-                quarantine,
-                push.revalidation,
-                adopt,
-                self._files.availability,
-                with_git=with_git,
-            )
-        except NodeError:
-            if push.has_files:
-                raise
-            # Skipping the warning is harmless: ``lfs/missing.py`` still reports the files.
-            return set()
+        return await lacking_files(
+            self._replicas,
+            name,
+            quarantine,
+            push.revalidation,
+            adopt,
+            self._files.availability,
+            are_expected=push.has_files,
+        )
 
-    async def _requires_files(self, push: _Push) -> bool:
-        register = (await self._replicas.get(push.request.name.key)).register
-        if any(name in register.files for name in push.lacking):  # it was here, and is lost
+    async def _requires_files(self, push: _Push, quarantine: Quarantine) -> bool:
+        name = push.request.name
+        register = (await self._replicas.get(name.key)).register
+        if any(file in register.files for file in push.lacking):  # it was here, and is lost
             return True
-        return push.has_files and await self._usage.keeps_files_here(register)
+        config = self._env.config
+        return not await keeps_files_elsewhere(config, name, register, push.updates, quarantine)
 
     async def _complete(self, push: _Push, quarantine: Quarantine) -> None:
         """Extends the pack with the unreachable objects that the push needs, because a garbage

@@ -21,13 +21,16 @@ from node.service.write.revalidation import Revalidation
 
 class Pusher:
     """The node itself, pushing on behalf of ``actor``.
-    It may write hidden refs, and is exempt from quotas and protection."""
+    It may write hidden refs, and is exempt from quotas, protection and locks."""
 
     by: Credential | None = None
     """The client's credential. Large files are reused only from repositories that it may read."""
     access_version: int | Unset = UNSET
     """See ``Request.access_version``."""
     obeys_quotas = False
+    obeys_locks = False
+    merged: RefName | None = None
+    """The base branch of the pull request that the push merges."""
     may_choose_format = True
     """Whether the first push may choose the repository's object format."""
     may_lack_files = False
@@ -64,11 +67,10 @@ class ClientPusher(Pusher):
 
     by: Credential
     obeys_quotas = True
+    obeys_locks = True
     obeys_pre_receive = True
     shows_options = True
     """Whether the request's options are the client's, so that ``pre_receive`` gets them."""
-    merged: RefName | None = None
-    """The base branch of the pull request that the push merges."""
 
     def __init__(
         self, access: Access, protector: Protector, request: PushRequest, by: Credential, who: Who

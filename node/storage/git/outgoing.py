@@ -26,6 +26,7 @@ from node.storage.git.process import Git, Spawned, pack_bytes_in
 from node.storage.git.read import lfs_pointers
 from node.storage.git.read.upload_pack import NICE
 from node.storage.git.receive.index_pack import objects_of
+from node.storage.git.receive.pushed_files import LFS_URL_KEYS
 from node.storage.git.repositories import Repositories
 
 SILENCE_S = 600
@@ -94,7 +95,7 @@ class DiskOutgoing:
         if head is None:
             return False
         command = ["config", "--no-includes", "--blob", f"{head.oid}:.lfsconfig", "--name-only"]
-        command += ("--get-regexp", r"^(lfs\.url|remote\..*\.lfsurl)$")
+        command += ("--get-regexp", LFS_URL_KEYS)
         try:
             return bool(await self._query(register, lambda scratch: scratch.git(command)))
         except PackRefused:  # the file is absent or malformed, or has no such key
@@ -138,6 +139,7 @@ class DiskOutgoing:
         extra = {ours: os.environ[name] for name, ours in _CERTIFICATES.items() if os.getenv(name)}
         extra["GIT_DIR"] = git.empty_git_dir(register.object_format)
         command = ["push", "--porcelain", "--no-verify"]
+        command += (f"--push-option={option}" for option in remote.push_options)
         command += (f"--force-with-lease={each.ref}:{_value(each.lease)}" for each in writes)
         command += ("--", remote.url, *(f"{_value(each.new)}:{each.ref}" for each in writes))
 

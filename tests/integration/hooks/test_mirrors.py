@@ -7,7 +7,6 @@ import os
 import shutil
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
-from functools import partial
 from hashlib import sha256
 from typing import Any
 
@@ -23,14 +22,13 @@ from node.service.read.reads import Consistency
 from node.storage.data_stamp import FILE, DiskDataStamp
 from tests.support.github import WEB
 from tests.support.in_process.git_node import git
-from tests.support.in_process.runtime import OPERATOR, A, push_to, stream
+from tests.support.in_process.runtime import OPERATOR, A, stream
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import propose
+from tests.support.values.lfs import pointer
 
 SETTINGS = "/acme/web/settings"
-
-without_files = partial(push_to, options=(b"missing-files",))
 
 
 @dataclass
@@ -121,8 +119,6 @@ async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
     tmp_path, capsys, monkeypatch, case
 ):
     async with pair(tmp_path, capsys, monkeypatch) as both:
-        # The target takes the commit only if it has the file, so the upload is observed instead.
-        pointer = await upload(both.there, b"late")
         uploads = []
         original = HttpTargets.upload
 
@@ -132,8 +128,7 @@ async def test_a_large_file_that_is_uploaded_after_its_pointer_follows(
 
         monkeypatch.setattr(HttpTargets, "upload", noting)
         await both.add()
-        monkeypatch.setattr("tests.support.in_process.site.push_to", without_files)
-        await both.here.commit("acme/web", {"late.psd": pointer})
+        await both.here.commit("acme/web", {"late.psd": pointer(b"late")})
         (problem,) = (await both.reaches("failing")).problems
         assert "gitquorum lfs missing acme/web" in problem.text
         if case == "lfs-url":

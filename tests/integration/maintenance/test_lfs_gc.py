@@ -16,7 +16,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId
 from node.protocol.model.lfs import file_named_by
 from node.service.write.command import Command
-from node.storage.git.read import lfs_pointers
+from node.storage.git.receive import quarantine
 from tests.support.in_process.runtime import (
     MAIN,
     NAME,
@@ -73,16 +73,13 @@ def test_pointers_are_recognized_as_git_lfs_recognizes_them(change: object, is_o
     assert file_named_by(change(pointer(b"logo"))) == (file_of(b"logo").sha256 if is_one else None)
 
 
-@pytest.mark.parametrize("padding", [0, 70, 200], ids=["tiny", "small", "large"])
-async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(
-    tmp_path: Path, padding: int
-) -> None:
-    """Once a repository has a large file, a push is refused if a new pointer lacks its file
-    (L4)."""
+@pytest.mark.parametrize("padding", [0, 70, 1200], ids=["tiny", "small", "large"])
+async def test_a_new_pointer_needs_its_file(tmp_path: Path, padding: int) -> None:
     async with one_repository(disks=tmp_path) as cluster:
-        assert (
-            await push(cluster, A, MAIN, pointing(b"lost", padding))
-        ).kind is OutcomeKind.COMMITTED
+        first = await push(cluster, A, MAIN, pointing(b"lost", padding))
+        assert "was not uploaded" in first.rejections[0][1]
+        forced = await push(cluster, A, MAIN, pointing(b"lost", padding), b"missing-files")
+        assert forced.kind is OutcomeKind.COMMITTED
         await upload(cluster, A, b"logo")
         assert (
             await push(cluster, B, MAIN, pointing(b"logo", padding))
@@ -99,18 +96,19 @@ async def test_lfs_pointers_are_checked_only_in_a_repository_with_large_files(
         ).kind is OutcomeKind.COMMITTED, "no news"
 
 
-async def test_ordinary_pushes_skip_the_pointer_scan_until_a_large_file_is_uploaded(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("padding", [0, 70, 1200], ids=["tiny", "small", "large"])
+async def test_git_does_not_search_a_push_without_pointers(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, padding: int
 ) -> None:
-    searches = Mock(wraps=lfs_pointers.in_scratch_packs)
-    monkeypatch.setattr(lfs_pointers, "in_scratch_packs", searches)
+    searches = Mock(wraps=quarantine.in_scratch)
+    monkeypatch.setattr(quarantine, "in_scratch", searches)
     async with one_repository(disks=tmp_path) as cluster:
-        assert (await push(cluster, A, MAIN, pointing(b"first"))).kind is OutcomeKind.COMMITTED
-        assert (await push(cluster, A, MAIN, pointing(b"lost", 70))).kind is OutcomeKind.COMMITTED
+        for _ in range(2):
+            outcome = await push(cluster, A, MAIN, pointing(b"", padding))
+            assert outcome.kind is OutcomeKind.COMMITTED
         assert searches.call_count == 0
-        await upload(cluster, A, b"logo")
-        assert (await push(cluster, A, MAIN, pointing(b"logo", 70))).kind is OutcomeKind.COMMITTED
-        assert searches.call_count == 1
+        await push(cluster, A, MAIN, pointing(b"lost", padding))
+        assert searches.call_count > 0
 
 
 async def test_a_sweep_drops_only_old_unreferenced_files(tmp_path: Path) -> None:

@@ -46,7 +46,7 @@ from node.ports.errors import (
 )
 from node.ports.object_checker import Finding, Spend, Suspicion
 from node.ports.object_reader import Export, Log, RemoteArchive
-from node.ports.objects import EMPTY_PACK, WriteOut, already_on_disk
+from node.ports.objects import EMPTY_PACK, FileVersion, WriteOut, already_on_disk
 from node.ports.stored import as_bytes
 from node.ports.transport import Answers, MessageSink, TaggedMessage
 from node.protocol.messages import (
@@ -450,11 +450,28 @@ class FakeQuarantine:
     async def complete(self, tips: Collection[Oid], refs: RefTable) -> None:
         self._store.check("complete")
 
-    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
+    async def pointers(self, *, are_expected: bool = True) -> Mapping[Oid, Digest]:
         """Returns the LFS pointers.
         A fake pack counts only if it consists of a single pointer and nothing else."""
         named = ((pack, file_named_by(inline.pack)) for pack, inline in self._pairs)
         return {Oid(pack.sha256[:40]): file for pack, file in named if file}
+
+    async def lfs_urls(self, commits: Sequence[Oid]) -> set[str]:
+        return set()
+
+    async def differences(
+        self, old: Oid | None, new: Oid, is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        """Fake commits have no files."""
+        return set()
+
+    async def versions_between(
+        self, tips: Collection[Oid], known: Collection[Oid], is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        return set()
+
+    async def has_file(self, commit: Oid, path: str) -> bool:
+        return False
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         return {Oid(pack.sha256[:40]) for pack in packs}.intersection(oids)

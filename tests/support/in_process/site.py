@@ -193,7 +193,8 @@ class WebSite:
         return git("rev-parse", ref, cwd=client).decode().strip()
 
     async def push(self, name: str, by: Credential = OPERATOR) -> Outcome:
-        """Pushes every ref whose value differs between the client and the server."""
+        """Pushes every ref whose value differs between the client and the server.
+        The large files of its pointers may be missing."""
         client = self.client(name)
         repository = RepositoryName.parse(name)
         old = {
@@ -216,7 +217,9 @@ class WebSite:
             "pack-objects", "--quiet", "--revs", "--stdout", cwd=client, stdin=wanted.encode()
         )
         commands = [Command(ref, old.get(ref, ZERO_OID), oid) for ref, oid in new.items()]
-        outcome = await push_to(self.service, repository, commands, pack, by=by)
+        outcome = await push_to(
+            self.service, repository, commands, pack, by=by, options=(b"missing-files",)
+        )
         assert outcome.kind is OutcomeKind.COMMITTED, outcome
         return outcome
 

@@ -103,6 +103,9 @@ class RefusingHost:
         sizes = {each: self.bytes_of(self.history([each], known)) for each in commits}
         return max((each for each in commits if sizes[each] <= bytes_max), default=commits[0])
 
+    async def is_gitquorum(self, remote):
+        return False
+
     async def upload(self, remote, files, read):
         for file in files:
             if self.is_broken:

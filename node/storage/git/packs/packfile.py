@@ -344,6 +344,13 @@ def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[b
 # ---------------------------------------------------------------- lookups
 
 
+def offsets_in(index: bytes, object_format: ObjectFormat) -> tuple[int, ...]:
+    """Returns the offsets of all entries from the index of a pack that is smaller than 2 GiB."""
+    (count,) = _WORD.unpack_from(index, _NAMES_AT - _WORD.size)
+    offsets_at = _NAMES_AT + count * (object_format.oid_bytes + _WORD.size)
+    return struct.unpack_from(f">{count}L", index, offsets_at)
+
+
 class Pack:
     """A context manager for one pack and its index. It reads the files instead of mapping them,
     because truncating a mapped file would kill this process with SIGBUS. Every method raises

@@ -17,12 +17,12 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 from types import TracebackType
-from typing import IO
+from typing import IO, TypeVar
 
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.counts import Load
 from node.ports.errors import Busy, DiskFull, PackRefused, PackTooLarge, ShortOfMemory
-from node.ports.objects import EMPTY_PACK, WriteOut
+from node.ports.objects import EMPTY_PACK, FileVersion, WriteOut
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef, RefUpdate
 from node.protocol.model.ids import Digest, Oid, RefName, TxnId
@@ -34,6 +34,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.read import lfs_pointers as pointers
+from node.storage.git.receive import pushed_files
 from node.storage.git.receive.ancestry import descends, leads_to
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
@@ -48,6 +49,8 @@ from node.storage.git.receive.pack_validator import PackValidator
 from node.storage.git.receive.ref_targets import ObjectLookup
 from node.storage.git.refs import storable
 from node.storage.threads import Threads
+
+T = TypeVar("T")
 
 TURN_WAIT_S = 45.0
 """How long a push waits for a slot. A push that holds one and stalls loses it, so a long wait means
@@ -336,8 +339,7 @@ class ReceivedObjects:
             return Path(self._folder, "pack", self.packs[0].name)
         return self._shared.stage.base(self.packs[0])
 
-    async def pointers(self, *, with_git: bool = True) -> Mapping[Oid, Digest]:
-        shared = self._shared
+    async def pointers(self, *, are_expected: bool = True) -> Mapping[Oid, Digest]:
         source = self._source
         if source is None:
             return {}
@@ -346,15 +348,52 @@ class ReceivedObjects:
             found = pointers.in_tiny(source.pack, self._format)
             if found is not None:
                 return found
-        if not with_git:
+        scan = partial(pointers.has_whole_pointer, source, self._format)
+        is_scanned = not are_expected and self.packs[0].size_bytes < pointers.SCANNED_BYTES_MAX
+        if is_scanned and not await self._shared.threads.run(scan):
             return {}
 
         def search(scratch: ScratchRepository) -> Mapping[Oid, Digest]:
             scratch.add_pack(source)
             return pointers.in_scratch_packs(scratch)
 
-        async with shared.turn(self._intake.client, small=isinstance(source, InlinePack)):
-            return await in_scratch(shared.git, shared.quarantine, self._format, 0, search)
+        return await self._in_scratch(search)
+
+    async def lfs_urls(self, commits: Sequence[Oid]) -> set[str]:
+        return await self._query(partial(pushed_files.lfs_urls, commits))
+
+    async def differences(
+        self, old: Oid | None, new: Oid, is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        return await self._query(partial(pushed_files.differences, old, new, is_wanted))
+
+    async def versions_between(
+        self, tips: Collection[Oid], known: Collection[Oid], is_wanted: Callable[[str], bool]
+    ) -> set[FileVersion]:
+        if not tips:
+            return set()
+        return await self._query(partial(pushed_files.versions_between, tips, known, is_wanted))
+
+    async def has_file(self, commit: Oid, path: str) -> bool:
+        return await self._query(partial(pushed_files.has_file, commit, path))
+
+    async def _query(self, work: Callable[[ScratchRepository], T]) -> T:
+        """Runs ``work`` with the objects of the push and of the repository."""
+        source = self._source
+
+        def with_objects(scratch: ScratchRepository) -> T:
+            if source is not None:
+                scratch.add_pack(source)
+            scratch.borrow(self._repository)
+            return work(scratch)
+
+        await self._intake.write_out()
+        return await self._in_scratch(with_objects)
+
+    async def _in_scratch(self, work: Callable[[ScratchRepository], T]) -> T:
+        shared = self._shared
+        async with shared.turn(self._intake.client, small=not isinstance(self._source, Path)):
+            return await in_scratch(shared.git, shared.quarantine, self._format, 0, work)
 
     async def known(self, oids: Collection[Oid], packs: Sequence[PackRef]) -> Collection[Oid]:
         def find() -> set[Oid]:

@@ -1,5 +1,5 @@
 """Tests LFS pointers whose files were never uploaded.
-A push warns about them, and a user can mark them as lost (L4)."""
+A push is refused unless it is forced, and a user can mark them as lost (L4)."""
 
 import asyncio
 import json
@@ -84,11 +84,8 @@ async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(
         bob = await web.account("bob")
         await web.create("ada/old", {"a": pointer(b"a"), "b": pointer(b"b")})
         await web.create(WEB, grants={"bob": "write"})
-        pushed = await asyncio.to_thread(
-            git, "push", "-q", "--mirror", shell.remote(WEB), cwd=web.client("ada/old")
-        )
-        assert "and 1 more were not uploaded" in pushed.err
-        assert f"gitquorum lfs missing {WEB}" in pushed.err
+        forced = ("push", "-q", "--mirror", "-o", "missing-files", shell.remote(WEB))
+        await asyncio.to_thread(git, *forced, cwd=web.client("ada/old"))
 
         listed = await shell.run(f"lfs missing {WEB}", code=1)
         assert set(listed.out.split()) == {file_of(b"a").sha256, file_of(b"b").sha256}
@@ -121,22 +118,19 @@ async def test_missing_files_are_reported_until_a_user_marks_them_as_lost(
         assert "except 2" in (await shell.run(f"lfs missing {WEB}")).out
         assert "lacks" not in await ada.reads(f"/{WEB}")
         await web.commit("ada/old", {"c": pointer(b"c")})
-        pushed = await asyncio.to_thread(
-            git, "push", "-q", shell.remote(WEB), "main", cwd=web.client("ada/old")
-        )
-        assert f"{file_of(b'c').sha256[:10]} was not uploaded" in pushed.err
+        await asyncio.to_thread(git, *forced, cwd=web.client("ada/old"))
         assert (await shell.run(f"lfs missing {WEB}", code=1)).out.split() == [file_of(b"c").sha256]
 
 
 @pytest.mark.slow
-async def test_a_push_over_ssh_warns_about_missing_files(tmp_path: Path) -> None:
+async def test_a_push_over_ssh_is_refused_for_a_missing_file(tmp_path: Path) -> None:
     need("ssh")
     async with ssh_site(tmp_path) as here:
         await here.site.create("ada/old", {"a": pointer(b"a")})
         pushed = await here.git(
-            "push", "-q", here.url, "main:moved", cwd=here.site.client("ada/old")
+            "push", "-q", here.url, "main:moved", cwd=here.site.client("ada/old"), ok=False
         )
-        assert f"gitquorum lfs missing {WEB}" in pushed.err
+        assert "was not uploaded" in pushed.err
 
 
 @pytest.mark.slow

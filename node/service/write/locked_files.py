@@ -1,0 +1,244 @@
+"""Refuses the ref updates that change a file which another account has locked (L11).
+
+An update may always give a locked file a version that the branch lacks and that comes from the
+default branch, or from a push of the lock's holder. Any other change is refused on the default
+branch, in the merge of a pull request, and on a branch that the holder has pushed to.
+
+On the remaining refs, only the push's new commits count. So a branch can take in another one, or
+be rebased, whatever the locked files are like there.
+
+A repository without locks costs a push nothing.
+"""
+
+import asyncio
+from collections import defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import aclosing, suppress
+from functools import cache
+
+from node.access.rules import Right, Who, owns_lock
+from node.ports.errors import HistorySkipped, PackRefused
+from node.ports.objects import FileVersion, Quarantine
+from node.protocol.model.change import RefUpdate
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.lfs import Lock
+from node.protocol.model.lock_paths import folded
+from node.protocol.model.reasons import Reason
+from node.protocol.model.register import Register
+from node.replica.history import PAGE_MAX, HistoryReader
+from node.replica.replicas import Replicas
+from node.service.access.authorizer import Access
+from node.service.write.command import Refusals
+from node.service.write.revalidation import Revalidation
+
+REFS_MAX = 500
+"""The maximum number of refs in one push for which git compares files."""
+CHANGES_MAX = 10_000
+"""How far back history is searched for the pushes of a lock's holder."""
+
+_BRANCHES = "refs/heads/"
+_CHECKED = (_BRANCHES, "refs/tags/")
+_TOO_MANY = f"more than {REFS_MAX} refs in one push while files are locked, push it again"
+
+
+class LockedFiles:
+    """Enforces the locks of this node's repositories."""
+
+    def __init__(self, replicas: Replicas, access: Access, history: HistoryReader) -> None:
+        self._replicas = replicas
+        self._access = access
+        self._history = history
+
+    async def refusals(
+        self,
+        repository: RepoId,
+        actor: str,
+        updates: Sequence[RefUpdate],
+        quarantine: Quarantine,
+        revalidation: Revalidation,
+        *,
+        merged: RefName | None = None,
+        outpost: RepoId | None = None,
+    ) -> Refusals:
+        """Judges the actor's updates. ``merged`` is the base of the pull request that they merge,
+        and ``outpost`` is where they were pushed first. Raises ``NodeError``."""
+        home = self._access.state.lists.home_id(repository)
+        if not (await self._register(home)).locks:
+            return {}
+        moves = [
+            each
+            for each in updates
+            if each.ref.startswith(_CHECKED) and not each.deletes and each.old != each.new
+        ]
+        if not moves:
+            return {}
+
+        await revalidation.moved()
+        locks = (await self._register(home)).locks
+        holders = {lock.holder for lock in locks.values()}
+        others = {each for each in holders if not self.owns(actor, each)}
+        if not others:
+            return {}
+
+        register = await self._register(repository)
+        ends = [await self._register(each) for each in {repository, home, outpost or home}]
+        paths = await asyncio.to_thread(_LockedPaths, locks, others)
+        published = await asyncio.to_thread(_published, register)
+        check = _Check(self, register, ends, paths, published, quarantine, merged)
+        return await check.refusals(moves)
+
+    async def _register(self, repository: RepoId) -> Register:
+        return (await self._replicas.get(repository)).register
+
+    def owns(self, actor: str, holder: str) -> bool:
+        return owns_lock(self._access.state, Who(actor, Right.WRITE), holder)
+
+    async def pushes_of(self, holder: str, ends: Sequence[Register]) -> list[RefUpdate]:
+        """Returns the holder's recent updates of branches."""
+        owns = cache(self.owns)
+        updates = list[RefUpdate]()
+        for register in ends:
+            versions = range(register.deleted_at_version + 1, register.position.version + 1)
+            entries = self._history.backward(register, versions[-CHANGES_MAX:], PAGE_MAX)
+            with suppress(HistorySkipped):
+                async with aclosing(entries):
+                    async for entry in entries:
+                        for request in entry.change.requests:
+                            if owns(request.actor, holder):
+                                updates += request.updates
+        return [each for each in updates if each.ref.startswith(_BRANCHES) and not each.deletes]
+
+    def reason(self, lock: Lock) -> str:
+        holder = self._access.state.present_owner(lock.holder)
+        return (
+            f"{holder} has locked {lock.path}: undo your change of that file, "
+            "or ask them or an admin to unlock it"
+        )
+
+
+class _LockedPaths:
+    """Finds the lock of another holder on a path, also if it has another spelling (L10)."""
+
+    def __init__(self, locks: Mapping[str, Lock], others: Collection[str]) -> None:
+        self._locks = locks
+        self._others = others
+        self._by_folded = {
+            folded(lock.path): lock for lock in locks.values() if lock.holder in others
+        }
+
+    def lock_on(self, path: str) -> Lock | None:
+        lock = self._locks.get(path) or self._by_folded.get(folded(path))
+        return lock if lock and lock.holder in self._others else None
+
+    def has(self, path: str) -> bool:
+        return self.lock_on(path) is not None
+
+
+class _Check:
+    """The check of one push."""
+
+    def __init__(
+        self,
+        service: LockedFiles,
+        register: Register,
+        ends: Sequence[Register],
+        paths: _LockedPaths,
+        published: Collection[Oid],
+        quarantine: Quarantine,
+        merged: RefName | None,
+    ) -> None:
+        self._service = service
+        self._register = register
+        self._ends = ends
+        self._paths = paths
+        self._published = published
+        self._quarantine = quarantine
+        self._merged = merged
+        head = register.refs.get(register.head)
+        self._default = head.oid if head else None
+        self._pushes: dict[str, list[RefUpdate]] = {}
+
+    async def refusals(self, updates: Sequence[RefUpdate]) -> Refusals:
+        # One process usually clears all tags and new branches, however many they are.
+        if not await self._in_new_commits([each.new for each in updates if not _old_tip(each)]):
+            updates = [each for each in updates if _old_tip(each)]
+
+        refusals = {update.ref: _TOO_MANY for update in updates[REFS_MAX:]}
+        for update in updates[:REFS_MAX]:
+            try:
+                lock = await self._violated_by(update)
+            except PackRefused:
+                current = self._register.refs.get(update.ref)
+                if update.old == (current.oid if current else ZERO_OID):
+                    raise
+                # The client has named an old value that the repository does not have.
+                refusals[update.ref] = Reason.REF_MOVED.sentence()
+            else:
+                if lock:
+                    refusals[update.ref] = self._service.reason(lock)
+        return refusals
+
+    async def _violated_by(self, update: RefUpdate) -> Lock | None:
+        old = _old_tip(update)
+        if old:
+            changed = await self._differences(old, update.new)
+        else:
+            changed = await self._new_changes(update)
+        if changed and old and self._default:
+            changed -= await self._versions([self._default], [old])
+
+        base = old or self._default
+        for holder, versions in (await self._by_holder(changed, base)).items():
+            pushes = await self._pushes_of(holder)
+            tips = {each.new for each in pushes}
+            versions -= await self._versions(tips, [base] if base else [])
+            guarded = {self._register.head, self._merged, *(each.ref for each in pushes)}
+            if versions and update.ref not in guarded:
+                versions &= await self._new_changes(update)
+            if versions:
+                return self._paths.lock_on(min(versions).path)
+        return None
+
+    async def _new_changes(self, update: RefUpdate) -> set[FileVersion]:
+        """Returns the locked files that new commits change, unless they end up as they are on the
+        default branch."""
+        touched = await self._in_new_commits([update.new])
+        if not touched:
+            return set()
+        return touched & await self._differences(self._default, update.new)
+
+    async def _by_holder(
+        self, versions: Collection[FileVersion], base: Oid | None
+    ) -> dict[str, set[FileVersion]]:
+        found = defaultdict[str, set[FileVersion]](set)
+        for version in versions:
+            lock = self._paths.lock_on(version.path)
+            assert lock is not None, "git's output is filtered by the same locks"
+            may_differ = lock.path != version.path
+            if not (may_differ and base and await self._quarantine.has_file(base, lock.path)):
+                found[lock.holder].add(version)
+        return found
+
+    async def _pushes_of(self, holder: str) -> list[RefUpdate]:
+        if holder not in self._pushes:
+            self._pushes[holder] = await self._service.pushes_of(holder, self._ends)
+        return self._pushes[holder]
+
+    async def _in_new_commits(self, tips: Collection[Oid]) -> set[FileVersion]:
+        return await self._versions(tips, self._published)
+
+    async def _versions(self, tips: Collection[Oid], known: Collection[Oid]) -> set[FileVersion]:
+        return await self._quarantine.versions_between(tips, known, self._paths.has)
+
+    async def _differences(self, old: Oid | None, new: Oid) -> set[FileVersion]:
+        return await self._quarantine.differences(old, new, self._paths.has)
+
+
+def _old_tip(update: RefUpdate) -> Oid | None:
+    """Returns the commit from which a branch moves. A tag may point to any kind of object."""
+    is_moved_branch = update.ref.startswith(_BRANCHES) and update.old != ZERO_OID
+    return update.old if is_moved_branch else None
+
+
+def _published(register: Register) -> set[Oid]:
+    return {ref.oid for name, ref in register.refs.items() if name.startswith(_CHECKED)}

@@ -1,0 +1,158 @@
+"""Tests that nobody changes a file which another account has locked (L11). Ada holds the lock."""
+
+import asyncio
+import json
+from contextlib import asynccontextmanager
+
+import pytest
+
+from node.protocol.model.names import RepositoryName
+from tests.support.cluster.harness import git
+from tests.support.github import file
+from tests.support.in_process import outposts
+from tests.support.in_process.outposts import Clone
+from tests.support.in_process.runtime import A
+from tests.support.in_process.terminal import terminal
+from tests.support.pulls import WEB, team
+
+LOGO = "logo.psd"
+REFUSAL = f"ada has locked {LOGO}"
+LFS_JSON = "application/vnd.git-lfs+json"
+
+
+async def lock(t, path=LOGO):
+    locks = f"/{WEB}.git/info/lfs/locks"
+    answer = await t.ada(
+        "POST", locks, json.dumps({"path": path}).encode(), 201, content_type=LFS_JSON
+    )
+    return f"{locks}/{answer.json['lock']['id']}/unlock"
+
+
+@asynccontextmanager
+async def studio(tmp_path, capsys):
+    """Yields a team whose ``main`` and ``develop`` have the logo, and Bob's clone."""
+    async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
+        await t.site.edit(
+            {WEB: {"protect": {"refs/heads/main": {"approvals": None, "force": ["write"]}}}}
+        )
+        await t.write("main", LOGO, "first", t.ada)
+        await t.branch("develop")
+        url = f"{shell.url}/{WEB}.git".replace("//", f"//x:{t.tokens['bob']}@")
+        await asyncio.to_thread(git, "clone", url, "bob", cwd=tmp_path)
+        yield t, Clone(tmp_path / "bob", url)
+
+
+async def test_a_change_is_refused_on_every_ref_until_it_is_unlocked(tmp_path, capsys):
+    async with studio(tmp_path, capsys) as (t, bob):
+        unlock = await lock(t)
+        for change in (("rm", LOGO), ("mv", LOGO, "other.psd"), ("mv", "-f", "text", LOGO)):
+            await bob.git("reset", "--hard", "origin/main")
+            await bob.git(*change)
+            await bob.git("commit", "-m", "Change it")
+            await bob.commit("notes")
+            refs = ("main", "main:develop", "main:refs/heads/new", "main:refs/tags/v1")
+            assert (await bob.push(*refs, ok=False)).count(REFUSAL) == len(refs)
+
+        await t.ada("POST", unlock, b"{}", content_type=LFS_JSON)
+        await bob.push()
+
+
+async def test_other_refs_pass_and_so_does_a_change_that_was_undone(tmp_path, capsys):
+    async with studio(tmp_path, capsys) as (t, bob):
+        await lock(t)
+        fine = await bob.commit("notes")
+        await bob.commit(LOGO)
+        await bob.push("main", "main~:refs/heads/fine", ":develop", ok=False)
+        assert await t.tip("fine") == fine
+        await bob.git("revert", "--no-edit", "HEAD")
+        await bob.push("main", "main:fine", "main:refs/heads/new")
+
+
+@pytest.mark.parametrize("source", ["main", "develop"])
+async def test_a_branch_may_contain_the_holders_change(tmp_path, capsys, source):
+    async with studio(tmp_path, capsys) as (t, bob):
+        await lock(t)
+        await bob.commit("notes")
+        await bob.push("main:refs/heads/merged", "main:refs/heads/rebased")
+        await t.write(source, LOGO, "second", t.ada)
+        await bob.git("pull", "--no-rebase", "--no-edit", "origin", source)
+        await bob.push("main:merged", "main:refs/heads/new")
+        await bob.git("rebase", f"origin/{source}")
+        await bob.push("+main:rebased", "main")
+        assert (await t.bob("GET", f"/{WEB}/raw/main/{LOGO}")).body == b"second"
+
+
+@pytest.mark.parametrize("branch", ["main", "develop"])
+async def test_the_holders_change_cannot_be_taken_back(tmp_path, capsys, branch):
+    async with studio(tmp_path, capsys) as (t, bob):
+        await lock(t)
+        await t.write(branch, LOGO, "second", t.ada)
+        await bob.commit("notes")
+        assert REFUSAL in await bob.push(f"+main:{branch}", ok=False)
+        await bob.git("pull", "--no-rebase", "--no-edit", "--strategy=ours", "origin", branch)
+        assert REFUSAL in await bob.push(f"main:{branch}", ok=False)
+
+
+async def test_a_change_from_before_the_lock_stays_on_its_branch(tmp_path, capsys):
+    async with studio(tmp_path, capsys) as (t, bob):
+        numbers = [await t.propose(f"to-{base}", LOGO, base=base) for base in ("main", "develop")]
+        await lock(t)
+        await t.write("to-main", "notes", "More")
+        for number in numbers:
+            for method in ("merge", "squash", "rebase"):
+                assert REFUSAL in await t.refusal(number, method)
+        await bob.git("pull", "origin", "to-main")
+        assert REFUSAL in await bob.push("main", ok=False)
+        await bob.push("main:refs/heads/copy")
+        await t.ada("PUT", f"pulls/{numbers[0]}/merge", {}, 200)
+
+
+@pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
+async def test_anybody_may_merge_the_holders_pull_request(tmp_path, capsys, method):
+    async with studio(tmp_path, capsys) as (t, _):
+        await lock(t)
+        other = await t.propose("other")
+        await t.branch("logo")
+        await t.write("logo", LOGO, "second", t.ada)
+        await t.write("main", "notes", "More")
+        await t.merge(await t.open("logo"), method)
+        await t.bob("PUT", f"pulls/{other}/update-branch", {}, 202)
+        await t.merge(other)
+
+
+async def test_the_api_refuses_a_change_under_any_spelling(tmp_path, capsys):
+    async with studio(tmp_path, capsys) as (t, _):
+        await t.write("main", "TEXT", "Another file")
+        await lock(t, "Logo.PSD")
+        await lock(t, "TEXT")
+        blob = (await t.bob.get(f"contents/{LOGO}"))["sha"]
+        for method in ("PUT", "DELETE"):
+            answer = await t.bob(method, f"contents/{LOGO}", file(sha=blob), 422)
+            assert "ada has locked Logo.PSD" in answer.json["message"]
+        await t.write("main", "text", "Not locked")
+        await t.write("main", LOGO, "second", t.ada)
+
+
+async def test_an_outpost_and_its_home_enforce_the_locks_of_home(tmp_path):
+    async with outposts.world(tmp_path) as w:
+        await w.add_outpost()
+        ada = await w.clone("ada", w.leader())
+        bob = await w.clone("bob", w.leader())
+        with w.paused():
+            early = await bob.commit(LOGO, "his")
+            await bob.push("main:early")
+            body = json.dumps({"path": LOGO}).encode()
+            locks = f"/{outposts.WEB}.git/info/lfs/locks"
+            locked = await w.call(A, "POST", locks, body, **{"Content-Type": LFS_JSON})
+            assert locked.status == 201
+            await w.cluster.read(w.leader(), RepositoryName.parse(outposts.WEB))
+            assert REFUSAL in await bob.push("main", ok=False)
+
+            await ada.commit(LOGO, "hers")
+            await ada.push()
+            await bob.git("fetch")
+            await bob.git("reset", "--hard", "origin/main")
+            last = await bob.commit("notes")
+            await bob.push()
+        conflict = f"refs/conflicts/eu/heads/early/{early[:10]}"
+        assert await w.equal() == {outposts.MAIN: last, conflict: early}
