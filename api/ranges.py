@@ -2,7 +2,7 @@
 
 import os
 import re
-from collections.abc import AsyncGenerator, Mapping
+from collections.abc import AsyncGenerator, Hashable, Mapping
 from contextlib import aclosing
 from dataclasses import dataclass, replace
 from http import HTTPStatus
@@ -10,6 +10,7 @@ from http import HTTPStatus
 from api.problems import Problem, ProblemType
 from node.ports.errors import FetchFailed
 from node.ports.stored import Stored
+from node.service.read.checked_ranges import CheckedRanges, Source
 
 BAD_RANGE = ProblemType(
     "bad-range", 416, "Range not satisfiable", "the range begins after the end of the file"
@@ -45,6 +46,20 @@ class Part:
                 (b"content-range", b"bytes %d-%d/%d" % (self.first, self.end - 1, self.size_bytes))
             )
         return headers
+
+    @property
+    def is_whole(self) -> bool:
+        return self.first == 0 and self.end == self.size_bytes
+
+    def read(self, ranges: CheckedRanges, key: Hashable, source: Source) -> Pieces:
+        """Yields this part of the file that ``key`` identifies. Raises ``NodeError``.
+
+        The source verifies a whole file by itself, but only at its end. So block checksums are used
+        for that too if they are known: a resumed download would not notice the earlier damage.
+        """
+        if self.is_whole and not ranges.knows(key):
+            return self.cut(source(0), 0)
+        return self.cut(ranges.read(key, source, self.first), self.first)
 
     async def cut(self, pieces: Pieces, at: int) -> Pieces:
         """Yields this part of ``pieces``, which begin at offset ``at``, and closes them. Raises

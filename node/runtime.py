@@ -424,6 +424,7 @@ class Runtime:
             service.last_uses.close,
             cluster.majority.close,
             service.access.close,
+            service.files.ranges.close,
             service.fetches.shared.close,
             service.missing_files.close,
             service.files.losses.close,

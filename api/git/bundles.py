@@ -89,8 +89,14 @@ async def send_bundle(
 async def _send_bytes(
     exchange: GitExchange, bundle: SpooledBundle, part: Part, headers: list[Header]
 ) -> None:
-    end = part.first if exchange.method == "HEAD" else part.end
-    async with aclosing(bundle.read(part.first, end)) as pieces:
+    if exchange.method == "HEAD":
+        pieces = bundle.read(0, 0)
+    elif part.is_whole:
+        pieces = bundle.read(0, part.end)
+    else:
+        pieces = part.cut(bundle.read_verified(part.first), part.first)
+
+    async with aclosing(pieces):
         # Read before sending headers, so that a failure can still set the status.
         piece = await anext(pieces, b"")
         await exchange.start(

@@ -1,19 +1,18 @@
 """Chooses and reads the part of a large file that a request asks for, on all routes that serve one.
 
-A node notices damage only at the end of a file, and then breaks the download off. The client has
-received the damaged bytes by then, so it must not be allowed to add the missing end to them (L9).
+A range is verified before it is sent. In a whole download, a node may notice damage only at the
+end, and then breaks it off. The client has received the damaged bytes by then, so it must not be
+allowed to add the missing end to them (L9).
 """
 
 from collections.abc import Mapping
+from functools import partial
 
 from api.lfs.problems import lfs_problem
 from api.ranges import Part, Pieces, part_of
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.lfs.files import LargeFileService
-
-SKIPPED_BYTES_MAX = 64 * 1024**2
-"""A download that resumes up to here is verified too, by reading the file from its start."""
 
 
 async def part_to_send(
@@ -30,6 +29,9 @@ async def part_to_send(
     if method == "HEAD" or part != whole:
         # These responses would succeed without a read that verifies the file.
         await files.availability.require(register, file)
+    if method != "HEAD" and not part.is_whole:
+        # This may find the damage that an interrupted download has already received.
+        await files.ranges.checksums(file, partial(files.download, file))
 
     if not _resumes(part) or not await files.availability.was_damaged(register, file):
         return part
@@ -42,8 +44,7 @@ async def part_to_send(
 
 def content_of(files: LargeFileService, file: LargeFile, part: Part) -> Pieces:
     """The iterator raises ``NodeError``."""
-    first = 0 if _resumes(part) and part.first <= SKIPPED_BYTES_MAX else part.first
-    return part.cut(files.download(file, first), first)
+    return part.read(files.ranges, file, partial(files.download, file))
 
 
 def _resumes(part: Part) -> bool:

@@ -9,6 +9,7 @@ import re
 import unicodedata
 from contextlib import aclosing
 from dataclasses import dataclass, replace
+from functools import partial
 from http import HTTPStatus
 from pathlib import PurePosixPath
 from urllib.parse import quote
@@ -251,8 +252,13 @@ async def download(
 
 
 def _part_of_file(req: PageRequest, file: Blob | LargeFile, part: Part) -> Pieces:
-    """Git cannot seek in a blob, so the bytes before the part are read and dropped."""
     if isinstance(file, LargeFile):
         return content_of(req.service.files, file, part)
+    key = (req.register.repository, file)
+    return part.read(req.service.files.ranges, key, partial(_blob_from, req, file))
+
+
+def _blob_from(req: PageRequest, file: Blob, offset: int) -> Pieces:
+    """Git cannot seek in a blob, so the bytes before ``offset`` are read and dropped."""
     blob = req.service.contents.export(req.register, Export("blob", file.oid), client=req.client)
-    return part.cut(blob, 0)
+    return Part(offset, file.size_bytes, file.size_bytes).cut(blob, 0)

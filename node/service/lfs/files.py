@@ -31,6 +31,7 @@ from node.service.lfs import in_bucket
 from node.service.lfs.losses import LostFiles
 from node.service.lfs.relatives import Relatives
 from node.service.lfs.small_uploads import SmallUploads, is_small
+from node.service.read.checked_ranges import CheckedRanges
 from node.service.write.quotas import QuotaService
 from node.service.write.request import WriteRequest
 from node.service.write.writes import Writes
@@ -69,6 +70,7 @@ class LargeFileService:
         self.relatives = relatives
         self.availability = availability
         self.losses = LostFiles(env.clock, availability)
+        self.ranges = CheckedRanges()
         self._quotas = quotas
         self._env = env
         self._storage = storage

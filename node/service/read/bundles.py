@@ -3,12 +3,13 @@ checks rights.
 
 Bundles are cached in anonymous files, so a restart drops them and nothing needs cleaning up. A node
 builds one at a time. A bundle is withdrawn when the branch is rewound, one of its tags changes, a
-garbage collection begins, or the repository is repaired or deleted.
+garbage collection begins, the repository is repaired or deleted, or a read finds it damaged.
 """
 
 import asyncio
 from collections.abc import AsyncGenerator, Mapping
 from contextlib import aclosing, suppress
+from functools import partial
 from hashlib import sha256
 from heapq import nlargest
 
@@ -19,7 +20,7 @@ from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
 from node.net.bulk.piece_size import PieceSize
 from node.peers.nodes import Nodes
-from node.ports.errors import DiskFull, DiskRefused, NodeError
+from node.ports.errors import DiskFull, DiskRefused, FileRefused, NodeError
 from node.ports.objects import ObjectStore, Spool
 from node.ports.stored import Stored
 from node.protocol.model.ids import NodeId, Oid, RefName, RepoId
@@ -27,6 +28,7 @@ from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.replica.parts import Environment
 from node.replica.replicas import Replicas
+from node.service.read.checked_ranges import BlockChecksums
 from node.service.read.contents import RepositoryContents
 
 DEMAND_S = 3600.0
@@ -74,6 +76,8 @@ class SpooledBundle:
         self.made_at = self.requested_at = now
         self._spool = spool
         self._hash = sha256()
+        self._checksums = BlockChecksums()
+        self.is_damaged = False
         self._readers = 0
         self._dropped = False
 
@@ -92,7 +96,19 @@ class SpooledBundle:
     async def append(self, content: bytes) -> None:
         await self._spool.append(content)
         await asyncio.to_thread(self._hash.update, content)
+        self._checksums.update(content)
         self.size_bytes += len(content)
+
+    async def read_verified(self, first: int) -> AsyncGenerator[bytes, None]:
+        """Like ``read``, for a client that gets only a range, and so cannot verify it itself."""
+        source = partial(self.read, end=self.size_bytes)
+        try:
+            async with aclosing(self._checksums.read(source, first)) as blocks:
+                async for block in blocks:
+                    yield block
+        except FileRefused as error:
+            self.is_damaged = True
+            raise DiskRefused("this bundle is damaged, and has been withdrawn") from error
 
     async def read(self, first: int, end: int) -> AsyncGenerator[bytes | Stored, None]:
         """Streams a range of bytes.
@@ -210,7 +226,8 @@ class BundleCache:
             register = await self._register(bundle.repository)
             if bundle not in self._bundles:
                 return False
-            if self._era(register) == bundle.era and await self._reaches(register, bundle):
+            is_sound = not bundle.is_damaged and self._era(register) == bundle.era
+            if is_sound and await self._reaches(register, bundle):
                 bundle.checked_at = register.position
             else:
                 log.info("bundle withdrawn", repository=bundle.repository, sha256=bundle.sha256)

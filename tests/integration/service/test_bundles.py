@@ -10,7 +10,7 @@ from node.access.rules import Credential
 from node.ports.errors import StorageError
 from node.service.read import bundles
 from tests.support.in_process.repacked import push
-from tests.support.in_process.runtime import A, InProcessCluster
+from tests.support.in_process.runtime import A, InProcessCluster, chunks_of
 from tests.support.values.git import MAIN, NAME, history
 from tests.support.waiting import until
 
@@ -64,3 +64,15 @@ async def test_a_sweep_stops_bundle_downloads_and_frees_their_disk_space(tmp_pat
             await anext(reading)
         assert bundle._spool._file is None
         assert await cache.for_clone(NAME.key) is None, "the next one is built after a pause"
+
+
+async def test_a_damaged_bundle_serves_no_range_and_is_withdrawn(tmp_path):
+    async with InProcessCluster((A,), disks=tmp_path) as cluster:
+        cache, _ = await filled(cluster)
+        await cache.for_clone(NAME.key)
+        bundle = await cache.for_clone(NAME.key)
+        assert (await chunks_of(bundle.read_verified(2))).startswith(b"v2 git bundle")
+        os.pwrite(bundle._spool._file.fileno(), b"damaged!", 1000)
+        with pytest.raises(StorageError, match="damaged"):
+            await chunks_of(bundle.read_verified(2))
+        assert await cache.find(NAME.key, bundle.sha256) is None

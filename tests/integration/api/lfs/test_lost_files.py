@@ -9,7 +9,6 @@ from contextlib import ExitStack, asynccontextmanager
 
 import pytest
 
-from api.lfs import download
 from node.protocol.levels import HIGHEST, Levels
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import ask
@@ -265,20 +264,6 @@ async def test_no_node_resumes_a_download_that_was_broken_off_for_damage(
             again = await files.transfer(B, "GET", content, range=rest, **headers)
             assert again.status == 200
             assert file_of(again.body) == file_of(content)
-
-
-@pytest.mark.parametrize("place", ["disks", "bucket"])
-async def test_a_resumed_download_is_verified(place, tmp_path, monkeypatch):
-    content = random.Random(1).randbytes(LARGE_BYTES)
-    async with files_in(place, tmp_path, monkeypatch) as files:
-        await files.upload(content)
-        assert (await files.transfer(A, "GET", content, range="bytes=9-")).body == content[9:]
-        monkeypatch.setattr(download, "SKIPPED_BYTES_MAX", 9)
-        assert (await files.transfer(A, "GET", content, range="bytes=10-")).body == content[10:]
-        files.spoil(content, "damaged", [A])
-        assert (
-            len((await files.transfer(A, "GET", content, range="bytes=9-")).body) < len(content) - 9
-        )
 
 
 async def test_a_peers_damaged_bytes_are_not_completed_with_another_peers(tmp_path, monkeypatch):
