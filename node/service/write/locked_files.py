@@ -7,7 +7,8 @@ branch, in the merge of a pull request, and on a branch that the holder has push
 On the remaining refs, only the push's new commits count. So a branch can take in another one, or
 be rebased, whatever the locked files are like there.
 
-A repository without locks costs a push nothing.
+A repository without locks costs a push nothing. If this node only seems to have none because it
+lags, the coordinator rejects the push (``Submitted.expects_no_locks``).
 """
 
 import asyncio

@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import pytest
 
 from node.protocol.model.names import RepositoryName
+from node.service.write.push import Pushes
 from tests.support.cluster.harness import git
 from tests.support.github import file
 from tests.support.in_process import outposts
@@ -32,9 +33,8 @@ async def lock(t, path=LOGO):
 async def studio(tmp_path, capsys):
     """Yields a team whose ``main`` and ``develop`` have the logo, and Bob's clone."""
     async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
-        await t.site.edit(
-            {WEB: {"protect": {"refs/heads/main": {"approvals": None, "force": ["write"]}}}}
-        )
+        rules = {"refs/heads/main": None, "HEAD": {"force": ["write"]}}
+        await t.site.edit({WEB: {"protect": rules}})
         await t.write("main", LOGO, "first", t.ada)
         await t.branch("develop")
         url = f"{shell.url}/{WEB}.git".replace("//", f"//x:{t.tokens['bob']}@")
@@ -131,6 +131,21 @@ async def test_the_api_refuses_a_change_under_any_spelling(tmp_path, capsys):
             assert "ada has locked Logo.PSD" in answer.json["message"]
         await t.write("main", "text", "Not locked")
         await t.write("main", LOGO, "second", t.ada)
+
+
+async def test_a_lock_that_the_check_has_not_seen_stops_the_push(tmp_path, capsys, monkeypatch):
+    """A node that lags is in the same position."""
+    stage = Pushes._stage
+    async with studio(tmp_path, capsys) as (t, bob):
+
+        async def lock_and_stage(*arguments):
+            await lock(t)
+            return await stage(*arguments)
+
+        monkeypatch.setattr(Pushes, "_stage", lock_and_stage)
+        await bob.commit(LOGO)
+        assert "a file has just been locked" in await bob.push(ok=False)
+        assert REFUSAL in await bob.push(ok=False)
 
 
 async def test_an_outpost_and_its_home_enforce_the_locks_of_home(tmp_path):
