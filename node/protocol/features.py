@@ -86,6 +86,7 @@ class Feature(Enum):
     LOST_ARCHIVES = 8, "saving what is left of a lost archive, and accepting its loss"
 
     KEPT_COMMITS = 9, "pull requests that keep their commits"
+    RESTORED_REVOCATIONS = 9, "revoking the credentials that a restore has yet to bring back"
     IMPORTED_SETTINGS = 9, "remembering which settings and rules an import has written"
     OUTPOST_PUSHERS = 9, "recording every pusher when an outpost sends several pushes as one"
     MERGED_TITLES = 9, "keeping the title with which a pull request was merged"
