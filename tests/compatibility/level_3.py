@@ -295,5 +295,5 @@ def _lost_file(cluster, name="alice/pointers"):
     )
     work.git("add", "lost.bin")
     work.commit()
-    work.git("push", cluster.remote(1, name), "main")
+    work.git("push", "-o", "missing-files", cluster.remote(1, name), "main")
     cluster.cli("lfs", "missing", name, "--accept")
