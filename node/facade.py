@@ -33,6 +33,7 @@ from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
 from node.service.read.inspector import Inspector
+from node.service.read.published import PublishedObjects
 from node.service.read.reads import Reads
 from node.service.read.upload_pack import FetchService
 from node.service.repositories.fork import Forks
@@ -60,6 +61,7 @@ class Service:
     fetches: FetchService
     bundles: BundleCache
     contents: RepositoryContents
+    published: PublishedObjects
     directory: Directory
     inspector: Inspector
     writes: Writes

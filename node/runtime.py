@@ -138,11 +138,13 @@ from node.service.offboarding.offboarding import Offboarding
 from node.service.pulls.announcements import AnnouncedPulls
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.open_pulls import OpenPulls
+from node.service.pulls.published_records import PublishedRecords
 from node.service.pulls.service import pull_service
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
 from node.service.read.inspector import Inspector
+from node.service.read.published import PublishedObjects
 from node.service.read.reads import Reads
 from node.service.read.shared_fetches import Fetches
 from node.service.read.upload_pack import FetchService
@@ -736,8 +738,21 @@ class GitServices:
         )
 
         self.quotas = quotas = QuotaService(env.clock, storage, cluster, access)
-        relatives = Relatives(storage.journal, cluster.catalog, access, reads)
         distributor = replication.distributor
+        self.metadata = MetadataStore(
+            env=env,
+            storage=storage,
+            distributor=distributor,
+            contents=self.contents,
+            reads=reads,
+            writes=writes,
+            access=access,
+            quotas=quotas,
+        )
+        records = PublishedRecords(self.metadata, storage.journal.levels)
+        self.published = PublishedObjects(storage.store.reader, self.contents, access, records)
+
+        relatives = Relatives(storage.journal, cluster.catalog, access, reads, self.published)
         self.lfs = LargeFileService(
             env=env,
             storage=storage,
@@ -753,16 +768,6 @@ class GitServices:
         )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
 
-        self.metadata = MetadataStore(
-            env=env,
-            storage=storage,
-            distributor=distributor,
-            contents=self.contents,
-            reads=reads,
-            writes=writes,
-            access=access,
-            quotas=quotas,
-        )
         self.locked_files = LockedFiles(replicas, access, replication.history)
         self.pushes = Pushes(
             env=env,
@@ -1168,6 +1173,7 @@ def _client_service(
         last_uses=placement.last_uses,
         reads=git.reads,
         contents=git.contents,
+        published=git.published,
         directory=git.directory,
         fetches=reading.fetches,
         bundles=reading.bundles,

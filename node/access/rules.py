@@ -80,6 +80,21 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
     """Yields a (right, reason) pair for each right that ``holder`` has on the target ``on``. The
     holder is an account, a repository (for its tokens) or the cluster (for operators). The target
     is a repository, account, group, hook or cluster."""
+    yield from _roles(access, holder, on)
+    settings = access.named(on)
+    if settings.public:
+        yield Right.READ, "public"
+    if settings.internal and access.user(holder):
+        yield Right.READ, "internal"
+
+
+def is_guest(access: AccessState, holder: str, repository: RepoId) -> bool:
+    """Whether ``holder`` has no right on the repository beyond what its visibility gives."""
+    name = access.lists.subject(repository) if access.lists.enabled else repository
+    return not any(_roles(access, holder, name))
+
+
+def _roles(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, str]]:
     owner = access.present_owner(on.partition("/")[0])
     user = access.user(holder)
     settings = access.named(on)
@@ -107,10 +122,6 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
         role = access.role_among(settings.grants, name)
         if role:
             yield RIGHTS[role], "granted" if name == holder else f"member of {name}"
-    if settings.public:
-        yield Right.READ, "public"
-    if settings.internal and user:
-        yield Right.READ, "internal"
 
 
 def _closed(access: AccessState, holder: str, right: Right, on: Name) -> str:

@@ -427,6 +427,26 @@ class Access:
         """Whether the cluster is open, or the local records give the right."""
         return self.open or self.judge(credential, right, on).answer is Ruling.ALLOWED
 
+    def is_guest(self, credential: Credential, repository: RepoId) -> bool:
+        """Whether the client has no role in the repository, by the local records."""
+        if self.open:
+            return False
+        who = self.judge(credential, Right.FETCH, repository).who
+        return rules.is_guest(self.state, who.holder, repository)
+
+    async def require_role(self, credential: Credential, repository: RepoId) -> None:
+        """Guards the history of pushes, which names the refs that a repository had while it was
+        private. Raises ``AccessRefused``."""
+        who = await self.require(credential, Right.READ, repository)
+        if self.is_guest(credential, repository):
+            reason = "the history of pushes needs a role in the repository: ask one of its admins"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+    @property
+    def revision(self) -> tuple[int, int]:
+        """A value that changes whenever the records do."""
+        return self._loaded
+
     @property
     def known(self) -> bool:
         """Whether the records are recent enough to base decisions on."""

@@ -20,6 +20,7 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.access.authorizer import Access
 from node.service.lfs.fork_tree import ForkTree
+from node.service.read.published import PublishedObjects
 from node.service.read.reads import Consistency, Reads
 
 RELATIVES_MAX = 64
@@ -31,7 +32,15 @@ SEARCH_S = 10.0
 class Relatives:
     """Reads the relatives of repositories on behalf of clients."""
 
-    def __init__(self, journal: Journal, catalog: Catalog, access: Access, reads: Reads) -> None:
+    def __init__(
+        self,
+        journal: Journal,
+        catalog: Catalog,
+        access: Access,
+        reads: Reads,
+        published: PublishedObjects,
+    ) -> None:
+        self._published = published
         self._catalog = catalog
         self._access = access
         self._reads = reads
@@ -43,7 +52,7 @@ class Relatives:
         """Looks up each name in the repository, and then in related repositories readable by the
         client. The caller has checked read access to the repository itself. Unavailable
         repositories are skipped."""
-        found = {name: register.files[name].file for name in names if name in register.files}
+        found = await self._among(register, names, by)
         wanted = set(names) - found.keys()
         if wanted:
             with suppress(TimeoutError):
@@ -52,15 +61,19 @@ class Relatives:
                     aclosing(self._readable(register, by)) as relatives,
                 ):
                     async for relative in relatives:
-                        found |= {
-                            name: relative.files[name].file
-                            for name in wanted
-                            if name in relative.files
-                        }
+                        found |= await self._among(relative, wanted, by)
                         wanted = wanted - found.keys()
                         if not wanted:
                             break
         return found
+
+    async def _among(
+        self, register: Register, names: Collection[Digest], by: Credential
+    ) -> dict[Digest, LargeFile]:
+        """Returns those of the files that this repository lists, and that the client may read."""
+        listed = [register.files[name].file for name in names if name in register.files]
+        withheld = await self._published.withheld_files(register, by, listed)
+        return {file.sha256: file for file in listed if file.sha256 not in withheld}
 
     async def all_readable(self, register: Register, by: Credential) -> list[Register]:
         """Returns the related repositories that ``find`` would search.

@@ -100,7 +100,7 @@ class PackBuilder:
     ) -> MetadataCommit:
         objects: _Objects = {}
         pointers = sorted(
-            {file.sha256: self._add(objects, b"blob", _pointer(file)) for file in files}.items()
+            {file.sha256: self._add(objects, b"blob", pointer_to(file)) for file in files}.items()
         )
         tree = self._add(
             objects,
@@ -160,7 +160,7 @@ def joined_packs(object_format: ObjectFormat, *packs: bytes) -> bytes:
     return content + object_format.hasher(content).digest()
 
 
-def _pointer(file: LargeFile) -> bytes:
+def pointer_to(file: LargeFile) -> bytes:
     return (
         f"version https://git-lfs.github.com/spec/v1\noid sha256:{file.sha256}\n"
         f"size {file.size_bytes}\n"

@@ -1,0 +1,39 @@
+"""What pull requests and releases add to the objects that a guest may read."""
+
+from node.ports.journal import LevelStore
+from node.protocol.model.ids import Digest, Oid
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.register import Register
+from node.service.metadata.commits import pointer_to
+from node.service.metadata.releases import read_releases
+from node.service.metadata.store import MetadataStore
+from node.service.pulls.reads import tip_of
+from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
+
+
+class PublishedRecords:
+    """Implements ``read.published.Records``."""
+
+    def __init__(self, metadata: MetadataStore, levels: LevelStore) -> None:
+        self._metadata = metadata
+        self._pulls = PullStore(metadata.loader, levels)
+
+    async def pull_heads(self, register: Register) -> set[Oid]:
+        """An open pull request whose branch exists has that branch as its head, which may have
+        moved since the record was written."""
+        entries = await self._pulls.entries(register, (*OPEN_REFS, *CLOSED_REFS))
+        summaries = (entry.summary for entry in entries)
+        return {
+            each.head_oid
+            for each in summaries
+            if not (each.state == "open" and tip_of(register, each.head))
+        }
+
+    async def released_files(self, register: Register) -> set[Digest]:
+        releases = await read_releases(self._metadata, register)
+        return {asset.sha256 for each in releases if not each.draft for asset in each.assets}
+
+    def pointer_to(self, register: Register, file: LargeFile) -> Oid:
+        pointer = pointer_to(file)
+        blob = b"blob %d\0%b" % (len(pointer), pointer)
+        return Oid(register.object_format.hasher(blob).digest().hex())

@@ -1,0 +1,176 @@
+"""Decides which objects a guest may read. A guest has no role in a repository, and may read it only
+because it is public or internal.
+
+A guest gets what the visible refs and the heads of pull requests reach. So publishing a repository
+needs no work, and reveals no commit that was removed earlier, while its members can still restore
+such a commit. Every request that names an object by its ID must be checked here.
+
+A node remembers the objects that it has found to be published, until the access records change. A
+clone therefore survives a force push between two of its requests.
+"""
+
+import asyncio
+from collections.abc import Collection, Iterable, Mapping
+from typing import Protocol
+
+from node.access.rules import Credential
+from node.common.bounded_dict import LruCache
+from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.ports.errors import PackRefused, ReadUnavailable
+from node.ports.object_reader import ObjectReader
+from node.protocol.model.ids import Digest, Oid, Position, RepoId
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.names import HIDDEN_PREFIX
+from node.protocol.model.register import Register
+from node.service.access.authorizer import Access
+from node.service.read.contents import RepositoryContents
+
+REMEMBERED_MAX = 250_000
+"""How many object names a node remembers for all repositories together."""
+REFS_INLINE_MAX = 2000
+"""More refs than this are listed in a thread."""
+
+
+class Records(Protocol):
+    """What a repository's metadata publishes. Methods raise ``NodeError``."""
+
+    async def pull_heads(self, register: Register) -> Collection[Oid]: ...
+
+    async def released_files(self, register: Register) -> Collection[Digest]: ...
+
+    def pointer_to(self, register: Register, file: LargeFile) -> Oid:
+        """Returns the ID of the pointer that git-lfs and releases write for this file."""
+        ...
+
+
+class _Known:
+    """What a node has learned about one repository under one version of the access records."""
+
+    def __init__(self) -> None:
+        self.published = set[str]()
+        self.position: Position | None = None
+        self.tips = frozenset[Oid]()
+        """The values of the visible refs at ``position``."""
+        self.others = dict[str, bool | None]()
+        """The verdicts that hold only at ``position``: false, or ``None`` for an absent object."""
+
+    def __len__(self) -> int:
+        return 1 + len(self.published) + len(self.others)
+
+
+class PublishedObjects:
+    """Checks the objects that guests ask this node for. Methods raise ``NodeError``."""
+
+    def __init__(
+        self, reader: ObjectReader, contents: RepositoryContents, access: Access, records: Records
+    ) -> None:
+        self._reader = reader
+        self._contents = contents
+        self._access = access
+        self._records = records
+        self._known = LruCache[tuple[RepoId, int, object], _Known](REMEMBERED_MAX)
+        self._limiter = ConcurrencyLimiter(
+            "searches for objects", at_once=8, at_once_each=4, waiting=512, wait_s=20
+        )
+
+    async def advertised(self, register: Register) -> None:
+        """Call this when a guest is shown the refs, whose values it may fetch next."""
+        await self._known_at(register)
+
+    async def withheld(
+        self, register: Register, by: Credential, names: Collection[str]
+    ) -> set[str]:
+        """Returns those of the full or abbreviated IDs that must appear absent to this client.
+        For a guest, that includes the absent ones, so that both get the same answer."""
+        if not names or not self._access.is_guest(by, register.repository):
+            return set()
+        verdicts = await self._verdicts(register, names)
+        return {name for name, is_published in verdicts.items() if not is_published}
+
+    async def withheld_files(
+        self, register: Register, by: Credential, files: Collection[LargeFile]
+    ) -> set[Digest]:
+        """Returns those of the large files that only a removed commit or a draft release points to,
+        if the client is a guest. A file without a pointer may belong to another repository, which
+        stores it here through ``lfs.url``."""
+        if not files or not self._access.is_guest(by, register.repository):
+            return set()
+        pointers = {self._records.pointer_to(register, file): file.sha256 for file in files}
+        verdicts = await self._verdicts(register, pointers)
+        unreached = {file for oid, file in pointers.items() if verdicts[oid] is False}
+        if unreached:
+            unreached.difference_update(await self._records.released_files(register))
+        return unreached
+
+    async def _verdicts(self, register: Register, names: Iterable[str]) -> dict[str, bool | None]:
+        """Tells whether each object is published. The verdict is ``None`` if it is absent."""
+        key = self._key(register)
+        known = await self._known_at(register)
+        tips = known.tips
+        others = known.others
+        verdicts: dict[str, bool | None] = dict.fromkeys(names, True)
+        doubtful = verdicts.keys() - known.published
+        verdicts |= {name: others[name] for name in doubtful if name in others}
+        unknown = doubtful - others.keys()
+        if not unknown:
+            return verdicts
+
+        found = await self._search(register, unknown, tips)
+        for name in unknown:
+            verdicts[name] = found.get(name)
+            if not verdicts[name]:
+                others[name] = verdicts[name]
+            elif len(name) == register.object_format.oid_digits:
+                known.published.add(name)
+        self._remember(key, known)
+        return verdicts
+
+    async def _search(
+        self, register: Register, names: Collection[str], tips: frozenset[Oid]
+    ) -> Mapping[str, bool]:
+        await self._contents.folder(register)
+        async with self._limiter.turn(register.repository):
+            try:
+                found = await self._reader.reached(register, names, tips)
+                unreached = [name for name, is_reached in found.items() if not is_reached]
+                # The heads come last, because there may be many thousands.
+                heads = await self._records.pull_heads(register) if unreached else ()
+                if heads:
+                    found = {**found, **await self._reader.reached(register, unreached, heads)}
+            except PackRefused as error:
+                self._contents.doubt(register, str(error))
+                raise ReadUnavailable(
+                    f"this node cannot search {register.name} now; try again, or ask another node"
+                ) from error
+        return found
+
+    async def _known_at(self, register: Register) -> _Known:
+        key = self._key(register)
+        known = self._known.get(key) or _Known()
+        if known.position == register.position:
+            return known
+        if len(register.refs) > REFS_INLINE_MAX:
+            tips = await asyncio.to_thread(_tips_of, register)
+        else:
+            tips = _tips_of(register)
+        known.position = register.position
+        known.tips = tips
+        known.others = {}
+        known.published |= tips
+        self._remember(key, known)
+        return known
+
+    def _remember(self, key: tuple[RepoId, int, object], known: _Known) -> None:
+        if len(known) > len(known.tips) + REMEMBERED_MAX:
+            known.published = set(known.tips)
+            known.others = {}
+        self._known.put(key, known, len(known))
+
+    def _key(self, register: Register) -> tuple[RepoId, int, object]:
+        """Any change of the access records may have made the repository private for a while."""
+        return register.repository, register.deleted_at_version, self._access.revision
+
+
+def _tips_of(register: Register) -> frozenset[Oid]:
+    refs = (ref for name, ref in register.refs.items() if not name.startswith(HIDDEN_PREFIX))
+    return frozenset(oid for ref in refs for oid in (ref.oid, ref.peeled) if oid)
