@@ -81,15 +81,27 @@ def caller_of(model, credential):
     if credential.kind == "login":
         caller = Caller(model.logins.get(credential.name), ADMIN)
     elif token := model.tokens.get(credential.name):
-        caller = Caller(token.holder, RANKS[token.may], token.refs, credential.name)
+        caller = Caller(token.holder, allowed_by(model, token), token.refs, credential.name)
     else:
         caller = Caller(None, NONE)
     is_valid = (
-        caller.holder is not None
+        caller.may > NONE
+        and caller.holder is not None
         and model.exists(caller.holder)
         and not getattr(model[caller.holder], "disabled", False)
     )
     return caller if is_valid else Caller(None, NONE)
+
+
+def allowed_by(model, token):
+    """A token stops with its maker. That of a repository allows no more than its maker may do."""
+    may = RANKS[token.may]
+    if token.maker in (None, token.holder):
+        return may
+    if not model.exists(token.maker) or model[token.maker].disabled:
+        return NONE
+    is_of_repository = token.holder in model.repositories
+    return rank_of(model, Caller(token.maker, may), token.holder) if is_of_repository else may
 
 
 # ---------------------------------------------------------------- roles
