@@ -304,7 +304,8 @@ class _Import:
         )
         if job.prune:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
-        sender.missing_files = len(files) < len(absent)
+        # The files are checked after the push. A node would also refuse a malformed pointer.
+        sender.missing_files = True
         moves_head = (
             head is not None
             and get(self._url, self._path).body_as(Repository).get("head", head) != head
