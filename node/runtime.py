@@ -140,6 +140,7 @@ from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.published_records import PublishedRecords
 from node.service.pulls.service import pull_service
+from node.service.pulls.store import PullStore
 from node.service.read.bundles import BundleCache
 from node.service.read.contents import RepositoryContents
 from node.service.read.directory import Directory
@@ -749,7 +750,8 @@ class GitServices:
             access=access,
             quotas=quotas,
         )
-        records = PublishedRecords(self.metadata, storage.journal.levels)
+        self.pulls = PullStore(self.metadata.loader, storage.journal.levels, access)
+        records = PublishedRecords(self.metadata, self.pulls, access)
         self.published = PublishedObjects(storage.store.reader, self.contents, access, records)
 
         relatives = Relatives(storage.journal, cluster.catalog, access, reads, self.published)
@@ -979,6 +981,7 @@ class WriteServices:
             reads=git.reads,
             contents=git.contents,
             metadata=git.metadata,
+            store=git.pulls,
             pushes=self.pushes,
             access=access,
             quotas=git.quotas,

@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from node.access.visibility import Visibility
 from node.protocol.model.ids import Oid, RefName
 
 TITLE_LENGTH_MAX = 256
@@ -190,6 +191,9 @@ class Pull(_Record, frozen=True):
     size: Size = Size()
     """The size of the change, which is stored when the request is closed."""
     evidence: Evidence | None = None
+    visibility: Visibility = "private"
+    """The repository's, at the latest write that found ``head_oid`` on the branch. Once the branch
+    is gone, the head is published no more widely than that."""
 
     @property
     def is_open(self) -> bool:
@@ -207,7 +211,7 @@ class Pull(_Record, frozen=True):
         return next((each for each in self.resolutions if each.thread == thread), None)
 
 
-class Summary(Struct, frozen=True, array_like=True, gc=False):
+class Summary(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """An entry of an index: enough to select, sort and advertise requests without their records."""
 
     number: int
@@ -218,12 +222,20 @@ class Summary(Struct, frozen=True, array_like=True, gc=False):
     updated_ms: int
     commit: Oid | None
     """The commit that a merge has landed."""
+    visibility: Visibility = "private"
 
     @classmethod
     def of(cls, pull: Pull) -> "Summary":
         landed = pull.evidence.commit if pull.evidence else None
         return cls(
-            pull.number, pull.state, pull.head, pull.base, pull.head_oid, pull.updated_ms, landed
+            pull.number,
+            pull.state,
+            pull.head,
+            pull.base,
+            pull.head_oid,
+            pull.updated_ms,
+            landed,
+            pull.visibility,
         )
 
 

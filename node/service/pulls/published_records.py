@@ -1,9 +1,9 @@
 """What pull requests and releases add to the objects that a guest may read."""
 
-from node.ports.journal import LevelStore
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
+from node.service.access.authorizer import Access
 from node.service.metadata.commits import pointer_to
 from node.service.metadata.releases import read_releases
 from node.service.metadata.store import MetadataStore
@@ -14,18 +14,22 @@ from node.service.pulls.store import CLOSED_REFS, OPEN_REFS, PullStore
 class PublishedRecords:
     """Implements ``read.published.Records``."""
 
-    def __init__(self, metadata: MetadataStore, levels: LevelStore) -> None:
+    def __init__(self, metadata: MetadataStore, pulls: PullStore, access: Access) -> None:
         self._metadata = metadata
-        self._pulls = PullStore(metadata.loader, levels)
+        self._pulls = pulls
+        self._access = access
 
     async def pull_heads(self, register: Register) -> set[Oid]:
         """An open pull request whose branch exists has that branch as its head, which may have
-        moved since the record was written."""
+        moved since the record was written. A head that left its branch while the repository was
+        less widely readable stays with the members."""
+        published = {"public", self._access.state.repository(register.repository).visibility}
         entries = await self._pulls.entries(register, (*OPEN_REFS, *CLOSED_REFS))
         summaries = (entry.summary for entry in entries)
         return {
             each.head_oid
             for each in summaries
+            if each.visibility in published
             if not (each.state == "open" and tip_of(register, each.head))
         }
 

@@ -52,11 +52,11 @@ def pull_service(
     reads: Reads,
     contents: RepositoryContents,
     metadata: MetadataStore,
+    store: PullStore,
     pushes: ClientPushes,
     access: Access,
     quotas: QuotaService,
 ) -> PullService:
-    store = PullStore(metadata.loader, storage.journal.levels)
     pushers = Pushers(history)
     statuses = RequiredStatuses(reads, metadata, access)
     reader = PullReader(store, pushers, statuses, access)

@@ -19,6 +19,7 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, TypeVar
 
 import msgspec
+from msgspec.structs import replace
 
 from node.common.bounded_dict import LruCache
 from node.ports.errors import EditRefused
@@ -32,6 +33,7 @@ from node.pulls.edits import Edited
 from node.pulls.errors import PullAbsent
 from node.pulls.kept import latest_commits, named_commits
 from node.pulls.records import Comment, Counter, Pull, Summary
+from node.service.access.authorizer import Access
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit, PackBuilder
 from node.service.metadata.loader import Loader
 from node.service.metadata.store import Built
@@ -105,9 +107,10 @@ def tips_of(register: Register, pull: Pull) -> list[Oid]:
 class PullStore:
     """Methods raise ``NodeError``. The caller checks rights."""
 
-    def __init__(self, loader: Loader, levels: LevelStore) -> None:
+    def __init__(self, loader: Loader, levels: LevelStore, access: Access) -> None:
         self._loader = loader
         self._levels = levels
+        self._access = access
         self._cache = LruCache[Oid, tuple[Any, Sequence[Oid]]](CACHE_BYTES_MAX)
 
     async def counter(self, register: Register) -> Counter:
@@ -184,6 +187,15 @@ class PullStore:
             safe.update(before.kept, made)
         return named_commits(pull) & safe
 
+    def _stamped(self, register: Register, pull: Pull) -> Pull:
+        """Notes who may read the head, as long as the branch has it."""
+        tips = _tips(register, [pull.head_ref])
+        is_on_branch = bool(tips) if pull.is_open else pull.head_oid in tips
+        if not (is_on_branch and self._levels.current.allows(Feature.KEPT_COMMITS)):
+            return pull
+        settings = self._access.state.repository(register.repository)
+        return replace(pull, visibility=settings.visibility)
+
     async def _prepared(
         self,
         register: Register,
@@ -193,6 +205,7 @@ class PullStore:
         former: Collection[RefName],
     ) -> Prepared:
         """``former`` are the indexes that the records may be leaving."""
+        records = [each._replace(pull=self._stamped(register, each.pull)) for each in records]
         numbers = {record.pull.number for record in records}
         emptied = []
         for ref in {*former, *(_ref_of(record.pull) for record in records)}:

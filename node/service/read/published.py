@@ -1,9 +1,10 @@
 """Decides which objects a guest may read. A guest has no role in a repository, and may read it only
 because it is public or internal.
 
-A guest gets what the visible refs and the heads of pull requests reach. So publishing a repository
-needs no work, and reveals no commit that was removed earlier, while its members can still restore
-such a commit. Every request that names an object by its ID must be checked here.
+A guest gets what the visible refs reach, and the heads that pull requests had while guests could
+read them. So publishing a repository needs no work, and reveals no commit that was removed earlier,
+while its members can still restore such a commit. Every request that names an object by its ID must
+be checked here.
 
 A node remembers the objects that it has found to be published, until the access records change. A
 clone therefore survives a force push between two of its requests.

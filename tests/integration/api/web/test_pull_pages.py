@@ -283,6 +283,4 @@ async def test_a_request_outlasts_its_commits(tmp_path):
         assert "have landed. " in (await visit(t, "bob", f"{PULL}/commits")).words
         page = await visit(t, "bob", f"/{WEB}/pull/2")
         assert "<em>Still</em> here" in page.html
-        assert (await page.press("Commits1")).words.endswith(
-            "has removed the commits of this pull request."
-        )
+        assert (await page.press("Commits1")).words.endswith("or only members may read them.")
