@@ -29,7 +29,7 @@ from node.github.pulls import PullShapes
 from node.github.values import Json
 from node.hooks import commits, github, outboxes, request_bodies, signatures, slack
 from node.hooks.backlog import Waiting, id_of
-from node.hooks.events import EventHistory, Movement
+from node.hooks.events import EventHistory, Movement, event_id_of
 from node.hooks.outbox import Outbox, RefEvent, order
 from node.hooks.outboxes import Outboxes
 from node.hooks.request_bodies import PullRecords
@@ -250,9 +250,15 @@ class Delivery:
             body = slack.message(slack.line(moved, shown, url))
         else:
             ref_count = count_without_metadata(register.refs)
-            body = moved.body(register.repository, shown, url, ref_count, register.object_format)
-        reception = await self._send(name, hook, f"{register.name} {moved.start} {moved.end}", body)
+            identifier = self._id_of(register.repository)
+            body = moved.body(identifier, shown, url, ref_count, register.object_format)
+        event_id = f"{register.name} {moved.start} {moved.end} {moved.at_ms}"
+        reception = await self._send(name, hook, event_id, body)
         return DeliveryResult(reception, version)
+
+    def _id_of(self, repository: RepoId) -> str:
+        cluster = self._cluster
+        return event_id_of(repository, cluster.catalog.lists, cluster.peers.identity.id)
 
     async def test(self, name: str, hook: Hook) -> Reception:
         match hook.format:
@@ -382,7 +388,7 @@ class Delivery:
 
         repository = self._shown(newest, event.at_ms)
         shapes = PullShapes(self._config, self._access.state, key, repository)
-        body = request_bodies.body(hook.format, shapes, event, present)
+        body = request_bodies.body(hook.format, self._id_of(key), shapes, event, present)
         if body is None:
             return _NOTHING
         return await self._send(name, hook, event.id, body, event.act.event)

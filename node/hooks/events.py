@@ -1,14 +1,21 @@
-"""The content of an event: how a repository changed between two versions, read from its history."""
+"""The content of an event: how a repository changed between two versions, read from its history.
+
+Receivers recognize a repeat by the repository's ID and version. A restored cluster uses both a
+second time, so its events have IDs of their own (``event_id_of``). A rollback also repeats
+versions, and a node cannot always notice one. So each event has the time of its changes too.
+"""
 
 from collections.abc import AsyncGenerator, Callable, Sequence
 from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 import msgspec
 
 from node.access.ref_patterns import lookup
 from node.access.rules import client_of
-from node.catalog.repositories import Event
+from node.catalog.repositories import Event, Lists
+from node.catalog.restoration import RESTORED
 from node.ports.errors import ReadUnavailable
 from node.ports.journal import Journal
 from node.protocol.model.change import Change, ChangeKind
@@ -26,6 +33,12 @@ PAGE = 64
 DISORDER_MS = 600_000
 """How far request times in history may be out of order.
 A large push or a slow clock can cause such disorder."""
+
+
+def event_id_of(repository: RepoId, lists: Lists, cluster_id: str) -> str:
+    """Returns the ID by which receivers know a repository. In a restored cluster, even a new
+    repository may have the ID of one that the original cluster created after the backup."""
+    return f"{repository}@{cluster_id}" if RESTORED in lists.cluster else repository
 
 
 class RefPush(NamedTuple):
@@ -60,6 +73,8 @@ class Movement:
     """The number of refs that a restore has written. They are not new, so ``refs`` omits them."""
     has_notes: bool = False
     """Whether a pull request was written (``request_events.py``)."""
+    at_ms: int = 0
+    """When the latest of the changes was requested."""
 
     @property
     def is_event(self) -> bool:
@@ -68,6 +83,7 @@ class Movement:
         return bool(has_refs or self.deleted or self.previous or self.trashed)
 
     def apply(self, change: Change, is_reported: Callable[[str], bool]) -> None:
+        self.at_ms = max(self.at_ms, _requested_ms(change))
         self.created |= change.kind is ChangeKind.CREATE
         if change.kind in (ChangeKind.CREATE, ChangeKind.DELETE):
             self.exists = change.kind is ChangeKind.CREATE
@@ -106,7 +122,7 @@ class Movement:
 
     def body(
         self,
-        repository: RepoId,
+        identifier: str,
         name: str,
         node_url: str,
         ref_count: int,
@@ -120,13 +136,14 @@ class Movement:
         spelled = object_format.spelled
         data = {
             "repository": name,
-            "id": repository,
+            "id": identifier,
             **({"previous": self.previous} if self.previous else {}),
             "exists": self.exists,
             "created": self.created,
             "clone_url": f"{node_url}/{name}.git",
             "from": self.start,
             "to": self.end,
+            "changed_at": _time_of(self.at_ms),
             "pushes": self.pushes,
             "by": sorted(self.by)[:NAMES_MAX],
             "refs": [
@@ -225,6 +242,12 @@ class EventHistory:
         ):
             raise ReadUnavailable(f"this node's history is incomplete after version {after}")
         return changes
+
+
+def _time_of(at_ms: int) -> str:
+    """All results have the same length, so receivers can compare them as text."""
+    at = datetime.fromtimestamp(0, UTC) + timedelta(milliseconds=at_ms)
+    return at.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
 def _requested_ms(change: Change) -> int:

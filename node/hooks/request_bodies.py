@@ -39,7 +39,11 @@ class PullRecords(Protocol):
 
 
 def body(
-    format_: Format | None, shapes: PullShapes, event: RequestEvent, present: Present
+    format_: Format | None,
+    identifier: str,
+    shapes: PullShapes,
+    event: RequestEvent,
+    present: Present,
 ) -> bytes | None:
     """Returns ``None`` for a comment that was deleted since. Its deletion is a later event."""
     subject = _subject(event, present)
@@ -52,7 +56,8 @@ def body(
             return slack.message(slack.request_line(shapes, subject))
         case _:
             kind = f"{event.act.event}.{event.act.action}"
-            return msgspec.json.encode({"type": kind, "data": _data(shapes, subject, event)})
+            data = _data(identifier, shapes, subject, event)
+            return msgspec.json.encode({"type": kind, "data": data})
 
 
 def _subject(event: RequestEvent, present: Present) -> Subject | None:
@@ -98,13 +103,13 @@ def _at_the_time(event: RequestEvent, pull: Pull) -> Pull:
     )
 
 
-def _data(shapes: PullShapes, subject: Subject, event: RequestEvent) -> Json:
+def _data(identifier: str, shapes: PullShapes, subject: Subject, event: RequestEvent) -> Json:
     act = subject.act
     pull = subject.pull
     text = subject.text
     data: Json = {
         "repository": shapes.repository["full_name"],
-        "id": shapes.key,
+        "id": identifier,
         "version": event.version,
         "by": subject.by,
         "pull_request": {

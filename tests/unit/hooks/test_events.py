@@ -2,6 +2,7 @@
 
 from datetime import UTC, datetime
 from itertools import pairwise
+from unittest.mock import ANY
 
 import pytest
 from standardwebhooks import Webhook
@@ -36,6 +37,7 @@ async def test_a_hook_receives_signed_events_only_for_pushes_made_after_its_crea
             "clone_url": f"{world.config(world.sender('bob/web')).client_url}/bob/Web.git",
             "from": 3,
             "to": 4,
+            "changed_at": ANY,
             "pushes": 1,
             "by": ["bob"],
             "refs": [{"ref": "refs/heads/main", "before": oid(2), "after": oid(3)}],
