@@ -20,6 +20,7 @@ from node.backup.folder.keys import saved_keys
 from node.backup.folder.objects import objects_of
 from node.backup.folder.opening import is_encrypted, reading, writing
 from node.backup.probe import probe_destination
+from node.backup.prune.plan_change import deleted_by
 from node.backup.prune.prune import prune_backups
 from node.backup.prune.retention import Keep
 from node.backup.restore.restore import restoring
@@ -46,6 +47,7 @@ __all__ = [
     "Source",
     "Summary",
     "check_destination",
+    "deleted_by",
     "destination_with",
     "file_of",
     "gaps_of",

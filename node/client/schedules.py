@@ -62,8 +62,10 @@ def set_schedule(
     *,
     is_empty: bool = False,
     basis: str = "",
+    deletes: int = 0,
 ) -> ScheduledBackup:
-    """Raises ``Outdated`` if the ``basis`` no longer holds."""
+    """``deletes`` is the number of backups that the operator has agreed to lose.
+    Raises ``Outdated`` if the ``basis`` no longer holds."""
     body = {
         "plan": msgspec.to_builtins(plan),
         "secrets": secrets,
@@ -71,6 +73,8 @@ def set_schedule(
     }
     if basis:
         body["basis"] = basis
+    if deletes:
+        body["deletes"] = deletes
     answer = request(url, "PUT", PATH, body=body)
     if answer.status == 412:
         raise Outdated(f"cannot set the schedule: {answer.reason}")

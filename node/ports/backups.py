@@ -16,6 +16,10 @@ class BackupJob(msgspec.Struct, frozen=True):
     """What opens the destination, decrypted. Only the commands know its format."""
     sources: Sequence[str]
     """The nodes to read from, in the order in which they are tried."""
+    present: Plan | None = None
+    """For a trial, the plan that this one replaces."""
+    deletes: int = 0
+    """For a trial, how many backups the operator has agreed to lose by the change."""
 
 
 class BackupResult(msgspec.Struct, frozen=True):

@@ -41,6 +41,8 @@ class _NewSchedule(msgspec.Struct, forbid_unknown_fields=True):
     """Whether the destination holds no backup, so that earlier results no longer apply."""
     basis: str = ""
     """If it is not the ``basis_of_plan`` of the present schedule, the status is 412."""
+    deletes: int = 0
+    """If the change would delete more backups than this, the status is 409."""
 
 
 class BackupRoutes:
@@ -75,7 +77,11 @@ class BackupRoutes:
     async def _set_after_trial(self, actor: str, new: _NewSchedule) -> None:
         backups = self._service.backups
         backups.check(new.plan)
-        failure = await self._service.backup_trials.problem_with(new.plan, new.secrets)
+        await backups.refresh()
+        schedule = backups.current.get(new.plan.key)
+        present = schedule.plan if schedule else None
+        trials = self._service.backup_trials
+        failure = await trials.problem_with(new.plan, new.secrets, present, new.deletes)
         if failure:
             raise problem("conflict", f"Nothing was changed: {failure}.")
         await backups.set(actor, new.plan, new.secrets, is_empty=new.is_empty, basis=new.basis)

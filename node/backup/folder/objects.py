@@ -69,6 +69,19 @@ def cluster_record(folder: BackupSet, backup: Backup, key: str) -> bytes | None:
     return blob
 
 
+def cluster_records(folder: BackupSet, backup: Backup, prefix: str) -> list[bytes]:
+    """Like ``cluster_record``, for all keys that begin with ``prefix``."""
+    if ACCESS_REPOSITORY.key not in backup.repositories:
+        return []
+    register = value_of(folder, backup, ACCESS_REPOSITORY.key)
+    tags = cluster_tag(prefix)
+    oids = [str(ref.oid) for tag, ref in register.refs.items() if tag.startswith(tags)]
+    if not oids:
+        return []
+    with objects_of(folder, register) as objects:
+        return objects.blobs(oids)
+
+
 @contextmanager
 def linked(
     folder: BackupSet,

@@ -1,5 +1,6 @@
 """The one rule for which backups stay: those that ``Keep`` asks for, and those that are protected
-because they have the only copy of something.
+because they have the only copy of something. A schedule also keeps every backup that was made by
+hand, and does not count those among its own.
 
 It reads only the folder, and orders backups by number. A backup's time only says which hour, day
 and month it stands for, and is never compared with a clock. So a wrong time takes up one place, and
@@ -9,7 +10,7 @@ In a bucket, a backup also stands for the time at which the bucket received it. 
 invent the first time, but not that one. Copying the bucket changes only that one.
 """
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime
@@ -28,6 +29,7 @@ from node.backup.folder.backup_set import (
 )
 from node.backup.folder.notes import Notes
 from node.backup.folder.proof import outline_of
+from node.backup.prune.origin import was_scheduled
 from node.protocol.model.ids import RepoId
 
 Why = (
@@ -59,6 +61,12 @@ class Keep:
     hourly: int = 0
     daily: int = 0
     monthly: int = 0
+    manual: bool = False
+    """Whether all backups that were made by hand stay too."""
+
+    @staticmethod
+    def of_schedule(counts: Mapping[str, int]) -> "Keep":
+        return Keep(**counts, manual=True)
 
     @property
     def options(self) -> str:
@@ -71,12 +79,20 @@ class Keep:
         return " ".join(f"{option} {count}" for option, count in counts.items() if count)
 
     def among(self, folder: BackupSet, numbers: Sequence[int], next_at: str = "") -> set[int]:
-        kept = set(numbers[-max(1, self.last) :])
-        if self.hourly or self.daily or self.monthly:
-            dated = [each for each in folder.summaries() if each.number in numbers]
-            kept.update(self._by_period(dated, next_at))
-            if folder.store.is_shared:
-                kept.update(self._by_period(_as_received(folder, dated), next_at))
+        needs_manifests = self.manual or self.hourly or self.daily or self.monthly
+        summaries = folder.summaries() if needs_manifests else []
+        backups = [each for each in summaries if each.number in numbers]
+        manual = {each.number for each in backups if self.manual and each.scheduled is False}
+        counted = [number for number in numbers if number not in manual]
+        dated = [each for each in backups if each.number not in manual]
+
+        kept = manual.union(counted[-max(1, self.last) :], self._by_period(dated, next_at))
+        if folder.store.is_shared and dated:
+            kept.update(self._by_period(_as_received(folder, dated), next_at))
+        # This reads a backup's accounts, so it is done only for those that would go.
+        unmarked = [each for each in dated if each.scheduled is None and each.number not in kept]
+        if self.manual:
+            kept.update(each.number for each in unmarked if not was_scheduled(folder, each))
         return kept
 
     def displaced(self, folder: BackupSet, at: datetime) -> list[int]:

@@ -104,10 +104,11 @@ def make_backup(
     *,
     keep: Keep | None = None,
     keys: Welcome | None = None,
+    scheduled: bool = False,
 ) -> BackupOutcome:
     """Adds a backup to the folder. It is complete only if the outcome's ``check`` passes."""
     with closing(Source(url)) as source, writing(where) as folder:
-        number, made, run = _add(source, folder, reporter, keys)
+        number, made, run = _add(source, folder, reporter, keys, scheduled=scheduled)
         folder.damage.remove_outdated()
         only_copies = [Protected.of(each) for each in made.only_copies or ()]
         pruned = Pruned()
@@ -150,7 +151,7 @@ def check_destination(url: str, where: Destination, reporter: Reporter) -> int:
 
 
 def _add(
-    source: Source, folder: BackupSet, reporter: Reporter, keys: Welcome | None
+    source: Source, folder: BackupSet, reporter: Reporter, keys: Welcome | None, *, scheduled: bool
 ) -> tuple[int, Backup, "BackupRun"]:
     """Returns the new backup with its number. A further attempt reuses what has been copied."""
     copied = Copied()
@@ -173,6 +174,7 @@ def _add(
                 lineage=succession.lineage,
                 with_keys=bool(keys or keys_file),
                 keys_file=keys_file,
+                scheduled=scheduled,
             )
             return folder.add(made, source.level()), made, run
         except Overtaken:

@@ -21,7 +21,10 @@ def list_backups(path: BackupFolder, output: Output) -> None:
         "backups": [asdict(each) for each in backups],
         "unreadable": sorted(damaged),
     }
-    lines = {each.number: backup_line(each) for each in backups}
+    lines = {
+        each.number: backup_line(each) + ("; scheduled" if each.scheduled else "")
+        for each in backups
+    }
     lines |= {number: f"backup {number} is unreadable: {why}" for number, why in damaged.items()}
     output.result(result, "\n".join(lines[number] for number in sorted(lines)))
     if damaged:

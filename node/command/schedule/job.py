@@ -2,11 +2,14 @@
 
 from contextlib import ExitStack
 from dataclasses import replace
+from datetime import UTC, datetime
+from functools import partial
 
 from node.backup import (
     BackupOutcome,
     Destination,
     Keep,
+    deleted_by,
     destination_with,
     make_backup,
     probe_destination,
@@ -19,7 +22,7 @@ from node.client.rest import NodeSilent, acting_with
 from node.command.backup.machine import disk_warning, shared_by
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home
-from node.common.text.wording import counted
+from node.common.text.wording import counted, some
 from node.ports.backups import BackupJob, BackupResult
 from node.ports.errors import BucketFailed, BucketUnavailable, NodeError
 
@@ -45,8 +48,7 @@ def _result_of(job: BackupJob, home: Home) -> BackupResult:
                 "the folder is missing or empty: mount its disk, or run schedule-backup again"
             )
         if job.task == "trial":
-            probe_destination(destination)
-            return BackupResult()
+            return _try(job, destination)
         return _back_up(job, destination, home) if job.task == "backup" else _verify(destination)
     except (CommandError, NodeSilent, NodeError, OSError) as error:
         return BackupResult(error=str(error), is_refused=_is_refusal(error.__cause__))
@@ -54,6 +56,19 @@ def _result_of(job: BackupJob, home: Home) -> BackupResult:
 
 def _is_refusal(cause: BaseException | None) -> bool:
     return isinstance(cause, BucketFailed) and not isinstance(cause, BucketUnavailable)
+
+
+def _try(job: BackupJob, destination: Destination) -> BackupResult:
+    probe_destination(destination)
+    deleted = deleted_by(destination, job.present, job.plan, datetime.now(UTC))
+    if len(deleted) <= job.deletes:
+        return BackupResult()
+    return BackupResult(
+        error=(
+            f"this schedule would delete {counted(len(deleted), 'backup')} ({some(deleted)}), "
+            "which needs consent; run schedule-backup again"
+        )
+    )
 
 
 def _back_up(job: BackupJob, destination: Destination, home: Home) -> BackupResult:
@@ -74,17 +89,17 @@ def _from_healthy_node(job: BackupJob, destination: Destination, home: Home) -> 
     """Continues on the next node if one stops answering. What was copied until then is reused."""
     urls = {node.id: node.url for node in home.load().nodes}
     *others, last = [urls[node] for node in job.sources if node in urls][:SOURCES_MAX]
-    keep = Keep(**job.plan.keep) if job.plan.keep else None
-    keys = shared_by(home.config)
+    keep = Keep.of_schedule(job.plan.keep) if job.plan.keep else None
+    make = partial(make_backup, keep=keep, keys=shared_by(home.config), scheduled=True)
     for url in others:
         try:
-            return make_backup(url, destination, Silent(), keep=keep, keys=keys)
+            return make(url, destination, Silent())
         except NodeSilent:
             continue
         except CommandError as error:
             if error.code is not Exit.UNAVAILABLE or isinstance(error.__cause__, BucketFailed):
                 raise
-    return make_backup(last, destination, Silent(), keep=keep, keys=keys)
+    return make(last, destination, Silent())
 
 
 def _verify(destination: Destination) -> BackupResult:

@@ -1,4 +1,4 @@
-"""Where ``schedule-backup --update`` finds the bucket: as the options say, and otherwise as the
+"""Where a change of a schedule finds the bucket: as the options say, and otherwise as the
 schedule does. The environment comes last, because it may be meant for another bucket."""
 
 from dataclasses import replace

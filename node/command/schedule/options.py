@@ -3,8 +3,8 @@
 import os
 import re
 import time
-from collections.abc import Container
-from dataclasses import dataclass
+from collections.abc import Container, Iterator
+from dataclasses import asdict, dataclass
 from typing import Annotated, cast, get_args
 
 import typer
@@ -20,7 +20,7 @@ USUAL = {"hourly": 24, "daily": 30, "monthly": 12}
 
 
 def _count(what: str) -> typer.models.OptionInfo:
-    return cast("typer.models.OptionInfo", typer.Option(min=1, metavar="N", help=what))
+    return cast("typer.models.OptionInfo", typer.Option(min=0, metavar="N", help=what))
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -38,7 +38,10 @@ class PlanOptions:
             ),
         ),
     ] = "02:30"
-    keep: Annotated[int | None, _count("Keep the last N backups.")] = None
+    keep: Annotated[
+        int | None,
+        _count("Keep the last N backups. In a new schedule, this replaces the default counts."),
+    ] = None
     keep_hourly: Annotated[int | None, _count("Keep one backup for each of the last N hours.")] = (
         None
     )
@@ -63,35 +66,51 @@ class PlanOptions:
     ] = 7
 
     def plan(self, destination: str, node: str) -> Plan:
-        """Raises ``CommandError``."""
-        if self.every not in get_args(Hours):
-            raise CommandError("--every must be 1, 2, 3, 4, 6, 8, 12 or 24 hours", Exit.USAGE)
+        """Returns the plan of a new schedule. Raises ``CommandError``."""
         at_minute, zone = self._time_and_zone()
         return Plan(
             destination=destination,
             node=node,
-            every_h=cast("Hours", self.every),
+            every_h=self._hours(),
             at_minute=at_minute,
             zone=zone,
             verify_days=self.verify_every,
-            keep=self._kept(is_folder=bool(node)),
+            keep=self._kept(self._default_counts(node, self.every)),
         )
 
     def updated(self, present: Plan, given: Container[str]) -> Plan:
         """Changes only the options that were ``given``, and keeps the reach of the others.
         Raises ``CommandError``."""
-        new = self.plan(present.destination, present.node)
-        if self._counts() and not present.keep:
-            advice = "to keep fewer, omit --update, and give all options"
-            raise CommandError(f"the schedule already keeps all backups; {advice}", Exit.USAGE)
-        every_h = new.every_h if "every" in given else present.every_h
-        keep = with_same_reach(present, every_h, self._counts()) | self._counts()
-        plan = replace(present, every_h=every_h, keep={} if self.keep_all else keep)
+        every_h = self._hours() if "every" in given else present.every_h
+        keep = with_same_reach(present, every_h, self._counts())
+        if self._counts() and not keep:
+            keep = self._default_counts(present.node, every_h)
+        plan = replace(present, every_h=every_h, keep=self._kept(keep))
         if "at" in given:
-            plan = replace(plan, at_minute=new.at_minute, zone=new.zone)
+            at_minute, zone = self._time_and_zone()
+            plan = replace(plan, at_minute=at_minute, zone=zone)
         if "verify_every" in given:
-            plan = replace(plan, verify_days=new.verify_days)
+            plan = replace(plan, verify_days=self.verify_every)
         return plan
+
+    def check(self) -> None:
+        """Raises ``CommandError`` for what is wrong whatever the present schedule is."""
+        self._hours()
+        self._time_and_zone()
+        if self._counts() and self.keep_all:
+            raise CommandError("--keep-all contradicts the other --keep options", Exit.USAGE)
+
+    def arguments(self, given: Container[str]) -> Iterator[str]:
+        """Yields the options that were ``given``, for a printed command."""
+        for name, value in asdict(self).items():
+            if name in given:
+                option = f"--{name.replace('_', '-')}"
+                yield option if value is True else f"{option} {value}"
+
+    def _hours(self) -> Hours:
+        if self.every not in get_args(Hours):
+            raise CommandError("--every must be 1, 2, 3, 4, 6, 8, 12 or 24 hours", Exit.USAGE)
+        return cast("Hours", self.every)
 
     def _time_and_zone(self) -> tuple[int, str]:
         """If this machine's zone has no known name, the time is converted to UTC."""
@@ -113,15 +132,21 @@ class PlanOptions:
             "daily": self.keep_daily,
             "monthly": self.keep_monthly,
         }
-        return {kind: count for kind, count in counts.items() if count}
+        return {kind: count for kind, count in counts.items() if count is not None}
 
-    def _kept(self, *, is_folder: bool) -> dict[str, int]:
-        given = self._counts()
-        if given and self.keep_all:
-            raise CommandError("--keep-all contradicts the other --keep options", Exit.USAGE)
-        if given or self.keep_all:
-            return given
-        return NIGHTLY_FOLDER if is_folder and self.every == 24 else USUAL
+    def _default_counts(self, node: str, every_h: int) -> dict[str, int]:
+        if self.keep:
+            return {}
+        return NIGHTLY_FOLDER if node and every_h == 24 else USUAL
+
+    def _kept(self, others: dict[str, int]) -> dict[str, int]:
+        """Returns the given counts, and ``others`` for the kinds that were not given."""
+        if self.keep_all:
+            return {}
+        kept = {kind: count for kind, count in (others | self._counts()).items() if count}
+        if self._counts() and not kept:
+            raise CommandError("at least one --keep option must stay above 0", Exit.USAGE)
+        return kept
 
 
 def given_options(context: typer.Context) -> set[str]:

@@ -1,15 +1,13 @@
-"""What a new backup schedule takes from the one that it replaces, and from its destination."""
+"""What a new backup schedule takes from the one that it replaces."""
 
-from collections.abc import Iterator, Mapping
-from datetime import datetime
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import groupby
 
 from node.answers.backups import ScheduledBackup
-from node.backup import Damaged, Destination, Keep, reading
 from node.catalog.backup_schedules import Plan
-from node.client.errors import CommandError, Exit
 from node.command.schedule.options import what_is_kept, when
 from node.command.schedule.reach import reach, reach_h
-from node.common.text.wording import counted, some
+from node.common.text.wording import counted
 
 
 def dropped_settings(old: ScheduledBackup, new: Plan, new_at: str) -> Iterator[str]:
@@ -32,22 +30,14 @@ def dropped_retention(old: Mapping[str, int], new: Mapping[str, int]) -> Iterato
         yield f"stop keeping {what_is_kept(lowered)}"
 
 
-def deleted_backups(
-    destination: Destination, keep: Mapping[str, int], now: datetime
-) -> Iterator[str]:
-    """Names the backups that the first run deletes."""
-    if not keep:
-        return
-    try:
-        with reading(destination) as folder:
-            total = len(folder.numbers())
-            numbers = Keep(**keep).displaced(folder, now)
-    except (CommandError, Damaged, OSError) as error:
-        is_empty = isinstance(error, CommandError) and error.code is Exit.NOT_FOUND
-        if not is_empty:
-            yield f"delete any other backups there, which cannot be listed now: {error}"
-        return
+def deletions(numbers: Sequence[int]) -> Iterator[str]:
     if numbers:
-        share = f"{len(numbers):,} of {counted(total, 'existing backup')}"
         noun = "number" if len(numbers) == 1 else "numbers"
-        yield f"delete {share} right away: {noun} {some(numbers)}"
+        yield f"delete {counted(len(numbers), 'backup')} right away: {noun} {_ranges(numbers)}"
+
+
+def _ranges(numbers: Sequence[int]) -> str:
+    """Names every number, as in "1-4, 7"."""
+    groups = groupby(enumerate(numbers), lambda each: each[1] - each[0])
+    runs = ([number for _, number in group] for _, group in groups)
+    return ", ".join(f"{run[0]}-{run[-1]}" if len(run) > 1 else str(run[0]) for run in runs)

@@ -14,11 +14,20 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated, Any
 
+import msgspec
 import typer
 
 from node.answers.backups import ScheduledBackup
 from node.answers.nodes import Health
-from node.backup import Destination, check_destination, is_url, secrets_of, storable
+from node.backup import (
+    Destination,
+    check_destination,
+    deleted_by,
+    is_encrypted,
+    is_url,
+    secrets_of,
+    storable,
+)
 from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, first_alive, get
@@ -36,14 +45,14 @@ from node.command.backup.destination import StoreOptions, destination_of
 from node.command.backup.machine import disk_warning
 from node.command.local.home import ClusterNode, Home
 from node.command.machine_node import MachineNode
-from node.command.options import Confirm, From
+from node.command.options import Confirm, From, Yes, never_ask
 from node.command.output import Output, facts
 from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
 from node.command.schedule.location import updated_destination
 from node.command.schedule.options import PlanOptions, given_options, what_is_kept, when
 from node.command.schedule.reach import reach
-from node.command.schedule.removals import deleted_backups, dropped_retention, dropped_settings
+from node.command.schedule.removals import deletions, dropped_retention, dropped_settings
 from node.command.schedule.waiting import await_results
 from node.command.setup import service
 from node.command.setup.machine import DryRun, machine_of, show_first
@@ -78,14 +87,7 @@ def schedule_backup(
     *,
     given: Annotated[set[str], From(given_options)],
     update: Annotated[
-        bool,
-        typer.Option(
-            "--update",
-            help=(
-                "Change only the given options of the destination's schedule. With a shorter "
-                "interval, the backups still reach as far back."
-            ),
-        ),
+        bool, typer.Option("--update", help="Fail unless the destination has a schedule already.")
     ] = False,
     show: Annotated[bool, typer.Option("--show", help="Show the schedules and results.")] = False,
     now: Annotated[bool, typer.Option("--now", help="Run an existing schedule now.")] = False,
@@ -93,15 +95,17 @@ def schedule_backup(
         bool, typer.Option("--off", help="Remove the schedule. The backups stay.")
     ] = False,
     dry_run: DryRun = False,
+    yes: Yes = False,
 ) -> None:
     """Schedule regular backups, and make the first one now. Run it as root on a node's machine, or
     in a node's container.
 
     The backups include the cluster's shared keys, and the cluster verifies them regularly. By
     default, it keeps 24 hourly, 30 daily and 12 monthly backups. For a nightly backup to a folder,
-    it keeps the last 30.
+    it keeps the last 30. Backups that you make by hand always stay.
 
-    Without --update, this replaces the whole schedule, and one --keep option turns off the others.
+    If a schedule exists, only the options that you give change. A count of 0 turns a --keep option
+    off. A change that deletes backups lists them first, and needs your consent.
     """
     actions = (show, now, off).count(True)
     if not (actions or path):
@@ -111,72 +115,77 @@ def schedule_backup(
         )
     if actions > 1 or (actions and (update or options != PlanOptions())):
         raise CommandError("--show, --now and --off take only the destination", Exit.USAGE)
-    command = _Command(home, output, confirm, dry_run=dry_run)
+    command = _Command(home, output, confirm, dry_run=dry_run, yes=yes)
     if show:
         command.show()
     elif now:
         command.run_now(path)
     elif off:
         command.remove(path)
-    elif path and update:
-        redone(lambda: command.set(command.destination_to_update(path, store), options, given))
     elif path:
-        destination = destination_of(path, store)
-        redone(lambda: command.set(destination, options, None))
+        options.check()
+        redone(lambda: command.set(path, store, options, given, must_exist=update))
 
 
 class _Command:
-    def __init__(self, home: Home, output: Output, confirm: Confirm, *, dry_run: bool) -> None:
+    def __init__(
+        self, home: Home, output: Output, confirm: Confirm, *, dry_run: bool, yes: bool
+    ) -> None:
         self._home = home
         self._machine = home if isinstance(home, MachineNode) else None
         self._output = output
         self._confirm = confirm
         self._dry_run = dry_run
-
-    def destination_to_update(self, path: str, store: StoreOptions) -> Destination:
-        if not is_url(path):
-            return destination_of(path, store)
-        stored = scheduled_bucket(self._url(), path.rstrip("/"))
-        if stored is not None:
-            return updated_destination(path, store, stored)
-        destination = destination_of(path, store)
-        if not destination.endpoint:
-            self._output.warning(
-                "this node does not tell the schedule's endpoint, so Amazon's is assumed; "
-                "for another server, give the --s3 options again"
-            )
-        return destination
+        self._lacks_consent = confirm is never_ask and not (yes or dry_run)
 
     def set(
-        self, destination: Destination, options: PlanOptions, only: Container[str] | None
+        self,
+        path: str,
+        store: StoreOptions,
+        options: PlanOptions,
+        given: Container[str],
+        *,
+        must_exist: bool,
     ) -> None:
-        """Replaces the schedule, or changes ``only`` these options of it.
-        Raises ``Outdated`` if another command changes it in the meantime."""
-        node = self._own_node()
+        """Makes a schedule, or changes the destination and the ``given`` options of the present
+        one. Raises ``Outdated`` if another command changes it in the meantime."""
+        destination = self._destination(path, store)
+        node = self._own_node().id if destination.path else ""
         folder = destination.path and destination.path.resolve()
         if folder:
             check_folder(folder, self._home.folder)
             destination = replace(destination, name=str(folder))
-        plan = options.plan(destination.name, node.id if folder else "")
         level = self._level()
         refusal = Feature.BACKUP_SCHEDULES.refusal("this schedule", level)
         if refusal:
             is_nightly = options == PlanOptions(at=options.at, keep=options.keep)
-            if (
-                not (self._machine and folder and is_nightly)
-                or destination.secret
-                or only is not None
-            ):
+            if not (self._machine and folder and is_nightly) or destination.secret or must_exist:
                 raise CommandError(refusal, Exit.USAGE)
-            self._set_timer(self._machine, folder, plan.keep["last"], options.at)
+            keep = options.plan(destination.name, node).keep["last"]
+            self._set_timer(self._machine, folder, keep, options.at)
             return
 
         destination = storable(destination, level)
         secrets = secrets_of(destination)
-        present = present_schedule(self._url(), plan.node)
-        if only is not None:
-            plan = options.updated(_plan_to_update(present, plan.destination), only)
-        if not self._shown_replacement(present.report, plan, destination, hints=only is None):
+        present = present_schedule(self._url(), node)
+        old = _plan_to_change(present, destination.name if must_exist else None)
+        if old is None:
+            plan = options.plan(destination.name, node)
+        else:
+            _check_still_encrypted(old, destination, store)
+            plan = options.updated(
+                msgspec.structs.replace(old, destination=destination.name), given
+            )
+
+        deleted = deleted_by(destination, old, plan, datetime.now(UTC))
+        if deleted and self._lacks_consent:
+            words = " ".join((destination.quoted, *options.arguments(given)))
+            raise CommandError(
+                f"nothing was changed, because this would {next(deletions(deleted))}; "
+                f"to agree, run: gitquorum schedule-backup {words} --yes",
+                Exit.USAGE,
+            )
+        if not self._shown_change(present.report, plan, destination, deleted):
             return
         backups = 0
         # A mistake must not replace a working schedule.
@@ -187,7 +196,12 @@ class _Command:
                 self._prepare(destination, folder)
             with self._output.waiting(f"waiting for a node to accept {plan.destination} …"):
                 schedule = set_schedule(
-                    self._url(), plan, secrets, is_empty=not backups, basis=present.basis
+                    self._url(),
+                    plan,
+                    secrets,
+                    is_empty=not backups,
+                    basis=present.basis,
+                    deletes=len(deleted),
                 )
         except CommandError:
             if folder:
@@ -197,27 +211,31 @@ class _Command:
             timer.remove_timer(self._machine)
         schedule = await_results(self._url, schedule, self._output)
         self._output.result(
-            _result(schedule) | {"at": options.at if only is None else _clock(plan.at_minute)},
+            _result(schedule) | {"at": _clock(plan.at_minute) if old else options.at},
             f"{plan.destination} has a backup, and gets one {when(plan.every_h, schedule['at'])}",
         )
 
-    def _shown_replacement(
-        self, old: ScheduledBackup | None, plan: Plan, destination: Destination, *, hints: bool
+    def _destination(self, path: str, store: StoreOptions) -> Destination:
+        if not is_url(path):
+            return destination_of(path, store)
+        name = Destination(path.rstrip("/")).name
+        stored = scheduled_bucket(self._url(), name)
+        if stored is None:
+            return destination_of(path, store)
+        return updated_destination(path, store, stored)
+
+    def _shown_change(
+        self, old: ScheduledBackup | None, plan: Plan, destination: Destination, deleted: list[int]
     ) -> bool:
         at = _clock(plan.utc_minute(int(time.time() * 1000)))
         steps = self._steps(plan, at, destination)
-        hint = ""
         if old and not old["timer"]:
-            dropped = list(dropped_settings(old, plan, at))
             if old["destination"] != plan.destination:
                 steps.append(f"make no more backups to {old['destination']}")
-            elif dropped and hints:
-                hint = "to keep the settings that you have omitted, use --update"
-            steps += dropped
+            steps += dropped_settings(old, plan, at)
         elif plan.node:
             steps += self._dropped_with_timer(plan.destination, plan.keep)
-        steps += deleted_backups(destination, plan.keep, datetime.now(UTC))
-        return self._shown_first(steps, hint)
+        return self._shown_first([*steps, *deletions(deleted)])
 
     def _dropped_with_timer(self, folder: str, keep: Mapping[str, int]) -> Iterator[str]:
         timed = timer.timer_folder(self._machine) if self._machine else None
@@ -282,7 +300,7 @@ class _Command:
             ),
             _keys_step(destination),
             *self._dropped_with_timer(str(folder), {"last": keep}),
-            *deleted_backups(destination, {"last": keep}, datetime.now(UTC)),
+            *deletions(timer.deleted_by_timer(folder, keep)),
         ]
         if not self._shown_first(steps):
             return
@@ -364,8 +382,8 @@ class _Command:
             found.sort(key=lambda each: each["node_id"] != own)
         return found[0] if found else None
 
-    def _shown_first(self, steps: list[str], hint: str = "") -> bool:
-        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run, hint=hint)
+    def _shown_first(self, steps: list[str]) -> bool:
+        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run)
 
     def _own_node(self) -> ClusterNode:
         """In a local cluster, that is the first node."""
@@ -383,16 +401,33 @@ class _Command:
         return first_alive(dict.fromkeys(urls), local=self._home.exists)
 
 
-def _plan_to_update(present: PresentSchedule, destination: str) -> Plan:
-    if present.report is None or present.report["destination"] != destination:
+def _plan_to_change(present: PresentSchedule, required: str | None) -> Plan | None:
+    """Returns ``None`` if the new schedule starts from the defaults.
+    ``required`` is the destination that the present schedule must have."""
+    report = present.report
+    if required and (report is None or report["destination"] != required):
         advice = "omit --update, or see: gitquorum schedule-backup --show"
-        raise CommandError(f"no backup to {destination} is scheduled; {advice}", Exit.NOT_FOUND)
-    if present.report["timer"]:
-        advice = "omit --update, and give all options"
-        raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
-    if present.plan is None:
-        raise CommandError("this node is too old for --update: upgrade it", Exit.USAGE)
+        raise CommandError(f"no backup to {required} is scheduled; {advice}", Exit.NOT_FOUND)
+    if report and report["timer"]:
+        if required:
+            advice = "omit --update, and give all options"
+            raise CommandError(f"a systemd timer makes this backup, so {advice}", Exit.USAGE)
+        return None
+    if report and present.plan is None:
+        raise CommandError("this node is too old to change the schedule: upgrade it", Exit.USAGE)
     return present.plan
+
+
+def _check_still_encrypted(old: Plan, destination: Destination, store: StoreOptions) -> None:
+    """A bucket needs no check, because it always needs a secret or ``--no-encryption``."""
+    if destination.secret or store.no_encryption or not destination.path:
+        return
+    if is_encrypted(Path(old.destination)):
+        raise CommandError(
+            f"the scheduled backups in {old.destination} are encrypted: "
+            "name a secret with --secret-file, or decline with --no-encryption",
+            Exit.USAGE,
+        )
 
 
 def _clock(minute_of_day: int) -> str:

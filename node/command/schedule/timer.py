@@ -3,8 +3,10 @@ Timers that earlier releases have installed are of the same kind."""
 
 import re
 import time
+from datetime import UTC, datetime
 from pathlib import Path
 
+from node.backup import Keep, reading
 from node.command.backup.machine import save_schedule
 from node.command.deploy.machines import PROGRAM, UNITS
 from node.command.machine_node import MachineNode, as_owner_of, system_path
@@ -54,6 +56,14 @@ def install_timer(home: MachineNode, folder: Path, keep: int, at: str) -> None:
         folder=folder, keep=keep, program=system_path(PROGRAM), place=home.folder
     )
     service.install_timer(unit, TIMER_UNIT.format(at=at))
+
+
+def deleted_by_timer(folder: Path, keep: int) -> list[int]:
+    """Returns the backups that the timer's first run deletes, whoever has made them."""
+    if not any(folder.glob("backups/*.json")):
+        return []
+    with reading(folder) as backups:
+        return Keep(keep).displaced(backups, datetime.now(UTC))
 
 
 def timer_folder(home: MachineNode) -> str | None:

@@ -54,7 +54,6 @@ def show_first(
     confirm: Callable[[str], None],
     *,
     dry_run: bool,
-    hint: str = "",
 ) -> bool:
     """Shows the steps, asks on a terminal, and returns whether to take them."""
     lines = [f"  {step}" for step in steps]
@@ -63,10 +62,8 @@ def show_first(
             {"steps": steps},
             "\n".join(("Nothing was changed. Without --dry-run, this would:", *lines)),
         )
-        if hint:
-            output.warning(hint)
         return False
-    review(map(Removal, steps), output, confirm, hint)
+    review(map(Removal, steps), output, confirm)
     return True
 
 

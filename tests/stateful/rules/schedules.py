@@ -1,10 +1,14 @@
 """Scheduled backups. The schedule outlasts restarts and rollbacks as other settings do, and no node
-reports a backup that was not completed, however much time passes and whichever clock is wrong."""
+reports a backup that was not completed, however much time passes and whichever clock is wrong.
+A schedule deletes only its own backups, and a change of it deletes none without consent."""
 
+import shlex
 import time
+from dataclasses import replace
 from pathlib import Path
 from unittest.mock import patch
 
+from node.backup import BackupSet
 from tests.stateful.cluster import NODES
 from tests.stateful.model import Schedule
 from tests.stateful.rules import cluster_check, rule
@@ -16,10 +20,11 @@ TOLERANCE_S = 60
 
 
 @rule(1)
-def schedule_backups(s):
+def schedule_backups(s, keep=None):
     """Always uses a new folder, because the cluster may have lost what an earlier one has."""
     s.cluster.start_node()
-    schedule = Schedule(str(s.cluster.folder / f"scheduled-{next(s.numbers)}"), s.pick((1, 2)))
+    folder = s.cluster.folder / f"scheduled-{next(s.numbers)}"
+    schedule = Schedule(str(folder), keep or s.pick((1, 2)))
     with s.cluster.running_scheduled_backups():
         result = s.cluster.operate("schedule-backup", schedule.folder, "--keep", schedule.keep)
     s.model.schedule = schedule
@@ -44,6 +49,70 @@ def miss_a_scheduled_backup(s):
     _note_run(s)
     require(max(_numbers(s)) > max(before), "the missed backup was not made up")
     s.cluster.must("backup", "verify", s.model.schedule.folder)
+
+
+@rule(1)
+def change_the_schedule(s):
+    """Runs without a terminal."""
+    _schedule_with_runs(s, keep=4, runs=2)
+    folder = s.model.schedule.folder
+    before = _numbers(s)
+    (plan,) = (each for each in _plans(s) if each.get("node"))
+    _must_schedule(s, folder, "--verify-every", 3)
+    changed = next(each for each in _plans(s) if each.get("node"))
+    require(changed == plan | {"verify_days": 3}, f"one option has turned {plan} into {changed}")
+    require(before < _numbers(s), "the change of another option has deleted backups")
+
+    before = _numbers(s)
+    refused = s.cluster.operate("schedule-backup", folder, "--keep", 2)
+    require(refused.code == 2, f"the exit code without consent is {refused.code}")
+    require("numbers 2-3;" in refused.err, f"the backups are not listed: {refused.err}")
+    with patch("node.command.schedule.schedule.deleted_by", return_value=[]):
+        unasked = s.cluster.operate("schedule-backup", folder, "--keep", 2)
+    require("needs consent" in unasked.err, f"the node has not refused it: {unasked.err}")
+    require(changed in _plans(s) and _numbers(s) == before, "a refused change has had an effect")
+
+    _must_schedule(s, *shlex.split(refused.err.partition("run: gitquorum schedule-backup")[2]))
+    require(_numbers(s) == {4, 5}, f"the printed command has left {_numbers(s)}")
+    s.model.schedule.keep = 2
+
+
+@rule(1)
+def back_up_by_hand_beside_the_schedule(s):
+    """Sometimes all manifests are like those of 0.9.0, which do not say who has made them."""
+    add = BackupSet.add
+
+    def add_unmarked(folder, backup, level):
+        return add(folder, replace(backup, scheduled=None, with_keys=True), level)
+
+    with patch.object(BackupSet, "add", s.pick((add, add_unmarked))):
+        _schedule_with_runs(s, keep=1, runs=0)
+        number = s.cluster.must("backup", s.model.schedule.folder, "--json").json["number"]
+        for _ in range(2):
+            _must_schedule(s, "--now")
+    require(_numbers(s) == {number, number + 2}, f"the schedule has left {_numbers(s)}")
+
+
+def _schedule_with_runs(s, *, keep, runs):
+    """An unfinished restore would make the backups fail."""
+    if s.model.unfinished:
+        raise NoEffect
+    s.cluster.correct_clock()
+    if s.model.schedule:
+        s.cluster.must("schedule-backup", "--off")
+    schedule_backups(s, keep)
+    for _ in range(runs):
+        _must_schedule(s, "--now")
+
+
+def _must_schedule(s, *arguments):
+    with s.cluster.running_scheduled_backups():
+        s.cluster.must("schedule-backup", *arguments)
+    _note_run(s)
+
+
+def _plans(s):
+    return s.read("/-/backup-schedules")["plans"]
 
 
 @rule(1)

@@ -4,15 +4,17 @@ import errno
 import os
 import shutil
 from dataclasses import replace
-from datetime import datetime
+from datetime import UTC, datetime
 
 import msgspec
 import pytest
 
+from node.backup import Destination, deleted_by
 from node.backup.folder.backup_set import Backup, BackupSet, OnlyCopy, Saved, backup_file, file_of
 from node.backup.folder.opening import reading, writing
 from node.backup.prune.prune import prune_backups
 from node.backup.prune.retention import Keep
+from node.catalog.backup_schedules import Plan
 from node.client.errors import CommandError, Exit
 from node.command.backup.prune import Periods, prune
 from node.command.backup.verify import verify
@@ -79,6 +81,33 @@ def test_the_backups_that_the_next_one_displaces_are_predicted(tmp_path, keep, a
     pruned, _ = prune_backups(tmp_path, keep)
     assert predicted
     assert pruned.removed == predicted
+
+
+@pytest.mark.parametrize("counts", [{"last": 1}, {"hourly": 1}])
+def test_a_schedule_neither_removes_nor_counts_the_backups_that_were_made_by_hand(tmp_path, counts):
+    origins = (True, False, None, True, False)
+    fill(tmp_path, *({"at": "2030-02-02T10:10:00Z", "scheduled": each} for each in origins))
+    pruned, _ = prune_backups(tmp_path, Keep.of_schedule(counts))
+    assert pruned.kept == [2, 3, 4, 5]
+
+
+@pytest.mark.parametrize(
+    ("before", "after", "deleted"),
+    [
+        ({"last": 3}, {"last": 3, "monthly": 36}, []),
+        ({"last": 3}, {}, []),
+        ({"last": 3}, {"last": 2}, [2]),
+        ({}, {"last": 2}, [1, 2]),
+        (None, {"last": 2}, [1, 2]),
+    ],
+)
+def test_only_what_the_present_schedule_keeps_counts_as_deleted_by_a_change(
+    tmp_path, before, after, deleted
+):
+    fill(tmp_path, *[{"scheduled": True}] * 3)
+    present = None if before is None else Plan(str(tmp_path), keep=before)
+    plan = Plan(str(tmp_path), keep=after)
+    assert deleted_by(Destination.of(tmp_path), present, plan, datetime.now(UTC)) == deleted
 
 
 def test_a_full_disk_names_the_command_that_makes_room_without_writing(tmp_path, monkeypatch):

@@ -13,7 +13,7 @@ from node.command.options import StoreOptions
 from node.command.schedule.location import updated_destination
 from node.command.schedule.options import USUAL, PlanOptions
 from node.command.schedule.reach import reach, reach_h
-from node.command.schedule.removals import dropped_retention, dropped_settings
+from node.command.schedule.removals import deletions, dropped_retention, dropped_settings
 
 
 @pytest.fixture
@@ -63,10 +63,27 @@ def test_only_a_shorter_retention_is_announced(old, new, said):
     assert list(dropped_retention(old, new)) == said
 
 
-def test_an_update_never_makes_a_schedule_delete_that_has_kept_everything():
-    old = Plan("/backup", "node-1", every_h=1, at_minute=5, keep={})
-    with pytest.raises(CommandError, match="already keeps all"):
-        PlanOptions(keep_monthly=36).updated(old, {"keep_monthly"})
+def test_one_count_leaves_the_default_of_the_others():
+    options = PlanOptions(every=1, keep_monthly=36)
+    keeps_all = Plan("/backup", "node-1", every_h=1, keep={})
+    assert options.plan("/backup", "node-1").keep == USUAL | {"monthly": 36}
+    assert options.updated(keeps_all, {"keep_monthly"}).keep == USUAL | {"monthly": 36}
+    assert PlanOptions(every=2).updated(keeps_all, {"every"}).keep == {}
+    assert PlanOptions(every=1, keep=3).plan("/backup", "node-1").keep == {"last": 3}
+
+
+def test_a_count_of_zero_turns_one_option_off_but_not_the_last():
+    old = Plan("/backup", "node-1", keep={"hourly": 24, "daily": 30})
+    new = PlanOptions(keep_hourly=0).updated(old, {"keep_hourly"})
+    assert new.keep == {"daily": 30}
+    with pytest.raises(CommandError, match="must stay above 0"):
+        PlanOptions(keep_daily=0).updated(new, {"keep_daily"})
+
+
+def test_every_deleted_backup_is_named():
+    assert list(deletions([1, 2, 3, 7, 9, 10])) == [
+        "delete 6 backups right away: numbers 1-3, 7, 9-10"
+    ]
 
 
 @pytest.mark.parametrize(
