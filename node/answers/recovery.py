@@ -152,3 +152,6 @@ class RestorationState(ShownOrigin):
         Annotated[list[ShownOrigin], "The origins of the saved cluster, the nearest first."]
     ]
     run: NotRequired[ShownRestoreRun]
+    credentials_revoked: NotRequired[
+        Annotated[bool, "Whether everybody's credentials were revoked after the restore began."]
+    ]

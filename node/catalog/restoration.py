@@ -57,6 +57,9 @@ class Restoration(msgspec.Struct, frozen=True, omit_defaults=True):
     """``None`` if the restore began without ``Feature.RESTORE_RUNS``."""
     writes: int = 0
     """The number of writes that have restored accounts and rights."""
+    credentials_revoked: bool = False
+    """Whether an admin has revoked everybody's credentials since the restore began. Those that it
+    has yet to write then count as revoked too."""
 
     @property
     def origins(self) -> tuple[Origin, ...]:
@@ -98,6 +101,8 @@ def held_back(what: str) -> str:
 def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
     """Records a restore. A repeated one keeps what is known, and never undoes a takeover."""
     present = restoration_of(lists)
+    if restoration.credentials_revoked:
+        return _revoked(present)
     if restoration.run and restoration.run.finished:
         return _finished(present, restoration)
     if present and present.taken_over_at_ms and present.backup:
@@ -107,6 +112,13 @@ def begun(lists: Lists, restoration: Restoration) -> dict[str, bytes]:
         known["earlier"] = restoration.earlier
     merged = msgspec.convert(known, Restoration)
     return {} if merged == present else {RESTORED: msgspec.json.encode(merged)}
+
+
+def _revoked(present: Restoration | None) -> dict[str, bytes]:
+    if present is None or present.credentials_revoked:
+        return {}
+    revoked = msgspec.structs.replace(present, credentials_revoked=True)
+    return {RESTORED: msgspec.json.encode(revoked)}
 
 
 def _finished(present: Restoration | None, ended: Restoration) -> dict[str, bytes]:

@@ -35,6 +35,22 @@ def record_restoration(
     return True
 
 
+def record_revocation(url: str) -> bool:
+    """Keeps a restore from bringing back further credentials. Returns false if one is unfinished,
+    and the cluster's level is too low for that."""
+    state = restoration_at(url)
+    if state is None or not (state["backup"] or state["awaits_takeover"]):
+        return True
+    revoked = Restoration(credentials_revoked=True)
+    is_finished = "run" in state and state["run"]["finished"]
+    answer = request(url, "PUT", PATH, body=msgspec.to_builtins(revoked))
+    # Nodes up to 0.9.0 refuse the field.
+    if answer.problem.get("type") in ("/problems/upgrade-blocked", "/problems/invalid-request"):
+        return is_finished
+    answer.require("nothing was revoked")
+    return True
+
+
 def record_takeover(url: str) -> RestorationState:
     answer = request(url, "PUT", f"{PATH}/takeover")
     return answer.require("the takeover is not confirmed", RestorationState)

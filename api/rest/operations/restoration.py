@@ -30,6 +30,7 @@ class _Begin(_Origin):
     with_settings: bool = False
     earlier: Annotated[tuple[_Origin, ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
     run: Run | None = None
+    credentials_revoked: bool = False
 
 
 class RestorationRoutes:
@@ -74,4 +75,6 @@ def shown_restoration(found: Restoration | None) -> RestorationState:
         state["earlier"] = list(msgspec.to_builtins(restoration.earlier))
     if restoration.run:
         state["run"] = msgspec.to_builtins(restoration.run)
+    if restoration.credentials_revoked:
+        state["credentials_revoked"] = True
     return state

@@ -36,6 +36,7 @@ _FLAGS = {
     "disabled": "disabled flag",
     "team": "team",
 }
+_CREDENTIALS = ("tokens", "keys", "jobs")
 _GIVING = (*GIVING, "kind", "public", "internal", "writers_create", "admin")
 
 
@@ -128,7 +129,7 @@ def _differences(name: str, saved: Mapping[str, Any], present: Mapping[str, Any]
             now = present.get(field, {}).get(label)
             if now == value:
                 continue
-            if now and field in ("keys", "jobs") and now | {"by": ""} == value | {"by": ""}:
+            if now and field in _CREDENTIALS and now | {"by": ""} == value | {"by": ""}:
                 continue  # Only the author differs.
             if field == "protect" and now is not None:
                 yield f"{name}: {words} {label} was ({_rule(value)}), is now ({_rule(now)})"

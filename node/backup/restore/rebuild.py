@@ -412,6 +412,8 @@ class Rebuild:
             has_content_left = self._resume(key, name, rest)
             if not has_content_left:
                 return False
+        elif not self._order.only and self._was_transferred(key, name):
+            return False
         stranger = self._rights.stranger(name)
         if stranger:
             order = replace(self._order, only=(self._backup.key_of(key),))
@@ -430,6 +432,25 @@ class Rebuild:
             self._announce_renames(key, name)
         self._send(key, name, wanted, rest, created=found is None)
         return True
+
+    def _was_transferred(self, key: RepoId, name: RepoId) -> bool:
+        """A transfer has shut out the former owner's members, but may also be the mistake that the
+        restore undoes. So the operator chooses the owner. Raises ``CommandError`` until then."""
+        later_name = self._rights.closed.transferred.get(key)
+        if not later_name:
+            return False
+        found = self._source.named(RepoId(later_name))
+        if found and self._source.creation(found).restored_from == self._saved_digest(key):
+            self._begun.add(later_name)
+            self._note_rename(name, RepoId(later_name))
+            return True
+        trust_names = self._order.trust_names or self._rights.has_saved_names
+        order = Order(self._order.number, (self._backup.key_of(key),), trust_names=trust_names)
+        raise CommandError(
+            f"it was transferred to {later_name} after this backup; to give it back to its former "
+            f"owner, run: {order.command(self._folder)}; otherwise, "
+            f"{self._suggest(replace(order, new_name=later_name))}"
+        )
 
     def _resume(self, key: RepoId, name: RepoId, rest: Remainder) -> bool:
         """Returns whether an earlier attempt has left content to send.

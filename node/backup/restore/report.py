@@ -23,6 +23,7 @@ class Order:
     new_name: str = ""
     trust_names: bool = False
     accounts: bool = False
+    reopen: bool = False
     lacking_files: frozenset[str] = frozenset()
     """The repositories that are known to lack saved large files.
     This is not an argument of the command."""
@@ -46,11 +47,12 @@ class Order:
         ]
         if self.new_name:
             words += ["--as", self.new_name]
-        words += [
-            flag
-            for flag, is_set in (("--trust-names", self.trust_names), ("--accounts", self.accounts))
-            if is_set
-        ]
+        flags = {
+            "--trust-names": self.trust_names,
+            "--accounts": self.accounts,
+            "--reopen": self.reopen,
+        }
+        words += [flag for flag, is_set in flags.items() if is_set]
         return f"gitquorum restore {folder.quoted} {command_line(words)}"
 
 
@@ -82,6 +84,10 @@ class Report:
     """See ``Rights.namesakes``."""
     surplus: list[str] = field(default_factory=list)
     """The rights that the backup lacks, on a cluster that has received another one before."""
+    kept_closed: list[str] = field(default_factory=list)
+    """The saved access that was not restored, because a later backup lacks it."""
+    reopening: str = ""
+    """The command that restores that access too."""
     has_outage: bool = False
     """Whether a repository has failed because something was unavailable."""
     restoration: RestorationState | None = None
@@ -97,6 +103,7 @@ class Report:
             "rights": self.rights,
             "unconfirmed_rights": sorted(self.unconfirmed_rights),
             "surplus_rights": self.surplus,
+            "kept_closed": self.kept_closed,
             "left_out": list(dict.fromkeys(self.left_out)),
             "awaits_takeover": bool(self.restoration and self.restoration["awaits_takeover"]),
         }
@@ -127,12 +134,19 @@ class Report:
         surplus = [f"  {each}" for each in self.surplus]
         if surplus:
             surplus.insert(0, f"this cluster has rights that backup {self.number} lacks:")
+        closed = [f"  {each}" for each in self.kept_closed]
+        if closed:
+            closed.insert(0, f"kept closed, because it was closed after backup {self.number}:")
+            closed.append(f"to open all of that again, run: {self.reopening}")
+        shown = set(self.kept_closed)
+        left_out = [each for each in dict.fromkeys(self.left_out) if each not in shown]
         return "\n".join(
             [
                 summary,
                 *compared,
                 self.rights,
-                *left_out_lines(list(dict.fromkeys(self.left_out))),
+                *left_out_lines(left_out),
+                *closed,
                 *surplus,
                 *commands,
                 *filter(None, [takeover_advice(self.restoration)]),

@@ -23,6 +23,7 @@ from node.backup.folder.notes import Notes
 from node.backup.folder.opening import reading
 from node.backup.restore import progress
 from node.backup.restore.identity import CONTINUING, Identity, is_from
+from node.backup.restore.later_backups import LaterBackups
 from node.backup.restore.owners import Owners
 from node.backup.restore.rebuild import Rebuild, is_system
 from node.backup.restore.report import Order, Report
@@ -42,11 +43,6 @@ from node.client.times import GivenTime
 from node.ports.errors import BucketFailed
 from node.protocol.model.ids import RepoId
 
-_TOKENS_ARE_BACK = (
-    "whatever was restored now has its saved tokens and keys; "
-    "if you have revoked all since the first attempt, revoke them again"
-)
-
 
 @contextmanager
 def restoring(
@@ -60,6 +56,7 @@ def restoring(
     new_name: str | None = None,
     trust_names: bool = False,
     accounts: bool = False,
+    reopen: bool = False,
     review: Review = lambda _: None,
 ) -> Iterator[Report]:
     """Restores a backup, and yields the report. Everything is restored only if its ``check``
@@ -84,7 +81,7 @@ def restoring(
             number = number_at(folder, at, reporter)
         last = folder.numbers()[-1]
         begun = None if number or only or accounts else progress.number_to_finish(source, folder)
-        order = Order(number or begun or last, names, new_name or "", trust_names, accounts)
+        order = Order(number or begun or last, names, new_name or "", trust_names, accounts, reopen)
         if order.number not in folder.numbers():
             raise CommandError(
                 f"{path} has no backup {number}; see: gitquorum backup list {folder.quoted}",
@@ -130,6 +127,7 @@ class RestoreRun:
         self._restored = RestoredRepositories(
             source, folder, self._identity, order.only, with_deleted=continues
         )
+        self._later = None if order.reopen else LaterBackups(source, folder, reporter)
         self._notes = Notes(folder)
         self._announced: set[int] = set()
         self._is_whole = False
@@ -187,8 +185,6 @@ class RestoreRun:
         for number in resumed:
             self._list_omissions(replace(order, number=number))
         if not order.only:
-            if self.report.restored and rights.continues and not rights.is_new:
-                self._reporter.warning(_TOKENS_ARE_BACK)
             self._compare_accounts(order.number, rights)
             is_second = progress.follows_another(self.report.restoration, order.number, backup)
             if is_second and not rights.same_cluster:
@@ -202,7 +198,7 @@ class RestoreRun:
         overwrite = replace(newer, trust_names=True, accounts=True)
         self.report.left_out.append(
             f"backup {newer.number}, which is newer than the one that this restore began with, so "
-            "access that was revoked in between works; to use it, run: "
+            "access that was revoked in between may work; to use it, run: "
             f"{overwrite.command(self._folder)}; then: {newer.command(self._folder)}"
         )
 
@@ -322,7 +318,6 @@ class RestoreRun:
         # Otherwise, the restore had ended, and has already reported what it withheld.
         if lacked_repositories or rights.has_written:
             self._report_withheld(order.number, rights)
-            self._reporter.warning(_TOKENS_ARE_BACK)
 
     def write_back(self, order: Order, review: Review) -> None:
         """Replaces the cluster's accounts and rights with the saved ones."""
@@ -337,10 +332,17 @@ class RestoreRun:
             self._source.url, backup, rights.saved, rights.comparison, review
         )
         self._report_withheld(order.number, rights)
+        self._report_closed(order.number, rights)
         found = self._source.snapshot(ACCESS_REPOSITORY.key)
         if found:
             self._notes.wrote_accounts(order.number, found[0].position)
         self.report.left_out += rights.left_out(set(), accounts=True)
+
+    def _report_closed(self, number: int, rights: Rights) -> None:
+        if number == self.report.number:
+            self.report.kept_closed = rights.kept_closed()
+            order = Order(number, trust_names=True, accounts=True, reopen=True)
+            self.report.reopening = order.command(self._folder)
 
     def _report_withheld(self, number: int, rights: Rights) -> None:
         names = rights.comparison.withheld()
@@ -353,11 +355,13 @@ class RestoreRun:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
+            closed = self._later and self._later.closed(order, backup)
             rights = Rights(
                 self._source,
                 self._folder,
                 backup,
                 self._identity,
+                closed=closed,
                 restored=self._restored,
                 trust_names=order.trust_names,
                 moved=moved,
@@ -421,6 +425,7 @@ class RestoreRun:
             report.rights = self._restore_rights(order, rebuild, rights, other)
             if rights.gets_records(other):
                 self._report_withheld(order.number, rights)
+                self._report_closed(order.number, rights)
         report.left_out += rebuild.relations()
         report.left_out += rights.left_out(rebuild.own.keys(), accounts=not order.only)
         if not order.only:

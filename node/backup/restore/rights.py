@@ -13,6 +13,8 @@ another person.
 After a rollback, the cluster that was backed up counts as any other, because it may have given a
 name to someone else since. ``write_back.py`` replaces its records on request.
 
+The saved records lack the access that a later backup shows as closed (``later_backups.py``).
+
 Branch protection is restored on all three (``protection.py``). That includes a repository of which
 the backup is unsure. The rest of its record gives access, and needs ``write_back`` with trusted
 names.
@@ -20,9 +22,10 @@ names.
 
 import secrets
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Collection, Iterable, Iterator, Mapping
 from collections.abc import Set as AbstractSet
-from functools import cached_property
+from copy import deepcopy
+from functools import cached_property, partial
 
 from node.access import operators
 from node.access.hooks import PREFIX
@@ -34,6 +37,7 @@ from node.backup.folder.keys import has_keys
 from node.backup.restore import hooks
 from node.backup.restore.comparison import Comparison
 from node.backup.restore.identity import Identity, is_from
+from node.backup.restore.later_backups import Closed
 from node.backup.restore.missing_rights import MissingRights
 from node.backup.restore.omissions import omissions, surplus
 from node.backup.restore.protection import Protections, drop_unsupported_markers
@@ -49,6 +53,8 @@ from node.client.restoration import restoration_at
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 
+_CREDENTIALS = ("tokens", "keys", "jobs", "links")
+
 
 class Rights:
     """Compares the saved access records with the cluster's, and restores them.
@@ -61,6 +67,7 @@ class Rights:
         backup: Backup,
         identity: Identity,
         *,
+        closed: Closed | None = None,
         restored: RestoredRepositories | None = None,
         trust_names: bool = False,
         moved: tuple[str, str] | None = None,
@@ -78,32 +85,34 @@ class Rights:
         self._folder = folder
         self._backup = backup
         self._listed = bool(backup.names)
-        saved = saved_records(folder, backup)
+        self.closed = closed or Closed.nothing_of(saved_records(folder, backup))
+        saved = deepcopy(self.closed.records)
         drop_unsupported_markers(source, saved)
         self._caller = get(source.url, "/whoami").body_as(WhoAmI)
-        closed = self._caller.get("access") == "tokens"
-        if saved and not closed:
+        has_accounts = self._caller.get("access") == "tokens"
+        if saved and not has_accounts:
             raise CommandError(
                 "the backup is from a cluster with access control, "
                 "but this cluster has no access control",
                 Exit.USAGE,
             )
         self._same = _is_same(source, backup)
-        self._present = records(source.url) if closed else {}
+        self._present = records(source.url) if has_accounts else {}
         # After a rollback, the backup has the later of two opposite renames.
         if writes_back and not self._same:
             self._present = renames.without_reversed(self._present, saved)
-        self.saved = SavedRights(
+        self._translated = partial(
+            SavedRights,
             source,
             folder,
             backup,
-            saved,
-            self._present,
+            present=self._present,
             restored=restored,
             trust_names=trust_names,
             moved=moved,
             writes_back=writes_back,
         )
+        self.saved = self._translated(saved)
         self.owners = self.saved.owners
         self.comparison = Comparison(source, folder, backup, identity, self.saved, same=self._same)
         living = [
@@ -222,10 +231,15 @@ class Rights:
         namesakes = missing.own_owners() & self.saved.records.keys()
         admins = {name for name in namesakes if present[name].get("admin")}
         removed = {name for name, record in present.items() if record.get("kind") == "removed"}
+        state = restoration_at(self._source.url)
+        revoked = _CREDENTIALS if state and state.get("credentials_revoked") else ()
 
         def due(without: AbstractSet[str]) -> Patch:
             wanted = self._restorable(restored, without)
-            patch = {name: missing.patch(name, record) for name, record in wanted.items()}
+            patch = {
+                name: missing.patch(name, _without_fields(record, revoked))
+                for name, record in wanted.items()
+            }
             return {
                 name: each
                 for name, each in patch.items()
@@ -245,6 +259,8 @@ class Rights:
             f"{len(patch)} records of accounts, groups, settings and hooks restored",
             *self.saved.keys_left_out,
         ]
+        if revoked:
+            said.append("no saved credential is added, because everybody's were revoked")
         for name in sorted(admins):
             said.append(
                 f"{name} exists here, so its old tokens do not work; run: "
@@ -313,6 +329,13 @@ class Rights:
         saved, _ = possible_of(self.saved.records, self.saved.records.keys(), self.saved.removed)
         yield from surplus(others, as_migrated(saved, present))
 
+    def kept_closed(self) -> list[str]:
+        """Returns the saved access that a later backup has kept from the cluster."""
+        closed = self.closed
+        if closed.records == closed.saved:
+            return []
+        return list(closed.still_closed(records(self._source.url)))
+
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.
         Set ``accounts`` when restoring a whole backup."""
@@ -325,6 +348,8 @@ class Rights:
             return
         present = records(self._source.url)
         saved = self.saved.records
+        if self.closed.records != self.closed.saved:
+            saved = self._translated(deepcopy(self.closed.saved)).records
         if accounts and any(name.startswith(PREFIX) for name in saved):
             saved = saved | hooks.with_present_names(saved, dict(self.comparison.renamed()))
         yield from omissions(as_migrated(saved, present), present, restored, accounts=accounts)
@@ -351,6 +376,10 @@ class Rights:
                     "the key for chosen webhook secrets and for the tokens of push mirrors: "
                     "those hooks send nothing unless every node has the old hook.key"
                 )
+
+
+def _without_fields(record: ShownRecord, fields: Collection[str]) -> dict[str, object]:
+    return {field: value for field, value in record.items() if field not in fields}
 
 
 def write_step(url: str, step: Patch, basis: str = "") -> None:

@@ -6,6 +6,9 @@ comes from the last backup, and first tries the access that the restore was give
 be a key that can only read, which a rehearsal cannot find out without writing. The saved secrets
 therefore stay as fallbacks, until a backup has shown which ones work.
 
+A schedule that keeps all backups is meant to have credentials that cannot delete. It never gets the
+given ones, which may be stronger.
+
 The last backup may also have the very mistake that the restore undoes, or come from a stolen node.
 So the schedule keeps whatever that backup's plan or the chosen one's would keep.
 """
@@ -37,14 +40,15 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Repo
     if not saved:
         return []
     plan = _with_longer_retention(saved[0].plan, chosen.plan if chosen else None)
-    alike = (each for each in saved if each.plan.destination == plan.destination)
+    alike = [each for each in saved if each.plan.destination == plan.destination]
+    may_delete = all(each.plan.keep for each in alike)
     box, *fallbacks = dict.fromkeys(box for each in alike for box in each.all_secrets)
 
     given = ""
     level = get(url, "/health").body_as(Health).get("level", LOWEST)
     if not Feature.RESTORED_ACCESS.allowed_at(level):
         fallbacks = []
-    elif plan.destination == folder.destination.name:
+    elif may_delete and plan.destination == folder.destination.name:
         with suppress(CommandError):  # temporary credentials are of no use to a schedule
             given = secrets_of(folder.destination)
     try:

@@ -59,10 +59,20 @@ def restore(
             ),
         ),
     ] = False,
+    reopen: Annotated[
+        bool,
+        typer.Option(
+            "--reopen",
+            help=(
+                "With an earlier backup: also restore the access that a later backup records as "
+                "closed, such as disabled accounts, revoked tokens and public repositories."
+            ),
+        ),
+    ] = False,
     confirm: Confirm = never_ask,
 ) -> dict[str, Any]:
     """Restore missing repositories from a backup. On a new cluster, also restore the accounts.
-    Never overwrites a repository."""
+    Never overwrites a repository. Access that a later backup records as closed stays closed."""
     with restoring(
         url,
         path,
@@ -73,6 +83,7 @@ def restore(
         new_name=as_,
         trust_names=trust_names,
         accounts=accounts,
+        reopen=reopen,
         review=lambda removals: review(removals, output, confirm),
     ) as report:
         result = report.as_json()

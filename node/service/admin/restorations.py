@@ -31,6 +31,8 @@ class Restorations:
         feature = Feature.EARLIER_ORIGINS if restoration.earlier else Feature.TAKEOVERS
         if restoration.run:
             feature = Feature.RESTORE_RUNS
+        if restoration.credentials_revoked:
+            feature = Feature.RESTORED_REVOCATIONS
         refusal = feature.refusal("recording a restore", self._levels.current.active)
         if refusal:
             raise UpgradeRefused(refusal)

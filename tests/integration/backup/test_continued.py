@@ -10,6 +10,7 @@ from node.backup.restore.rebuild import Rebuild
 from node.backup.restore.rights import Rights
 from node.client.errors import CommandError
 from node.client.records import records
+from node.client.restoration import record_revocation
 from node.client.uploads import upload_all
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
@@ -117,6 +118,16 @@ def test_a_rerun_adds_the_missing_rights_and_keeps_what_has_changed_since(saved,
         tokens = {"tokens": before[APP]["tokens"]} if holder == APP else {}
         added = {APP: expected[APP] | tokens, "hook:ci": expected["hook:ci"]}
         assert records(node.url) == before | added
+
+
+def test_a_rerun_adds_no_credential_once_everybodys_were_revoked(saved, tmp_path):
+    folder, expected = saved
+    with operated(tmp_path / "node") as node:
+        with outage_in(Rights, "_write"):
+            restore(node.url, folder, Recorder())
+        assert record_revocation(node.url)
+        assert "bob: token old" in restore(node.url, folder, Recorder())["left_out"]
+        assert records(node.url) == expected | {"bob": {"kind": "user"}}
 
 
 def test_an_account_that_took_a_saved_name_gets_its_rights_only_on_request(saved, tmp_path):

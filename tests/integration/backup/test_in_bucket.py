@@ -1,9 +1,7 @@
 """Backs up a node into an encrypted bucket or folder, and restores it."""
 
 import json
-from contextlib import contextmanager
 from dataclasses import replace
-from functools import partial
 from hashlib import sha256
 from types import SimpleNamespace
 from unittest.mock import Mock, patch
@@ -32,10 +30,10 @@ from node.command.cluster.takeover import take_over
 from node.crypto.hook_keys import encrypt_secret, new_hook_key, write_hook_keys
 from node.crypto.invitations import Welcome
 from node.protocol.levels import HIGHEST
+from tests.integration.backup.successors import new_cluster
 from tests.support.backup_bucket import SECRET, backup_bucket, destination
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
-from tests.support.fakes.journal import MemoryJournal
 from tests.support.fakes.s3 import APPENDER, Error
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer
@@ -63,17 +61,6 @@ def node(tmp_path):
         yield node
 
 
-@contextmanager
-def new_cluster(folder, name="new", **settings):
-    """A cluster's ID follows from the name of its first journal."""
-    journal = partial(MemoryJournal, journal=f"a-{name}-journal")
-    with (
-        patch("tests.support.in_process.runtime.MemoryJournal", journal),
-        operated(folder / name, **settings) as new,
-    ):
-        yield new
-
-
 def push_pointer(node, name, content):
     (node.work / "file.psd").write_bytes(pointer(content))
     node.server.commit(node.work, "file.psd")
@@ -97,6 +84,7 @@ def test_an_encrypted_backup_shows_nothing_and_restores_everything(node, server,
     assert saved_keys(where) == KEYS
 
     stored = {str(file): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
+    stored.pop(str(folder / ".gitignore"), None)
     stored |= server.objects
     assert all(each.startswith(b"age-encryption.org/v1\n") for each in stored.values() if each)
     assert sha256(CONTENT).hexdigest() not in "".join(stored)
@@ -344,7 +332,8 @@ def test_a_restored_schedule_keeps_what_either_plan_keeps_and_fits_large_cas(ser
         record_takeover(new.url)
         assert "already taken over" in restore(new.url, where, output, number=2)["left_out"][0]
     said = "\n".join(output.said)
-    assert "has --keep-all, and stores the credentials that you gave" in said
+    assert "has --keep-all, and stores its saved credentials" in said
+    assert "--keep-monthly 2, and stores the credentials that you gave" in said
     assert "keep the last 5 backups, 2 monthly, 30 daily" in said
 
 
@@ -405,10 +394,8 @@ def test_an_unreadable_object_holds_back_only_its_repository(node, server, tmp_p
         with writing(where) as folder:  # the original has made a later backup meanwhile
             folder.begin()
             folder.add(replace(folder.backup(1), at="2999-01-01T00:00:00Z"), HIGHEST)
-        output = Recorder()
-        restore(new.url, where, output)
+        restore(new.url, where, Recorder())
         assert records(new.url)[WEB]["grants"] == {"bob": "write"}
-        assert any("revoke them again" in line for line in output.said)
 
 
 @pytest.mark.parametrize("done", [1, 2])
@@ -433,10 +420,8 @@ def test_a_rerun_after_a_takeover_and_a_new_backup_restores_all_grants(
         record_takeover(new.url)
         backup(new.url, where, None, Recorder())
         new.do("PATCH", "/access", {"carol": {"kind": "user"}})
-        output = Recorder()
-        restore(new.url, where, output)
+        restore(new.url, where, Recorder())
         assert [records(new.url)[name]["grants"] for name in names] == [{"bob": "write"}] * 2
-        assert any("revoke them again" in line for line in output.said)
 
         new.do("PATCH", "/access", {WEB: {"grants": None}})
         revoked = records(new.url)

@@ -203,7 +203,7 @@ async def test_a_large_file_that_only_an_old_backup_has_is_protected_and_uploade
         await op.site.create("acme/web", {"file": "1"})
         await op.large_file("PUT", "acme/web", b"logo")
         await op.run("backup")
-        await op.shell.run("repo sweep acme/web --now --yes")
+        await op.shell.run("repo sweep acme/web --now --delete-orphans --yes")
         with patch(
             "tests.support.in_process.site.push_to", partial(push_to, options=(b"missing-files",))
         ):

@@ -1,6 +1,7 @@
 """Backups, and the restores of ``docs/run/backup.md``: of one repository, of all, of a new cluster,
 and after a rollback."""
 
+from contextlib import suppress
 from copy import deepcopy
 from dataclasses import replace
 from unittest.mock import patch
@@ -8,8 +9,9 @@ from unittest.mock import patch
 from node.backup import BackupRun, writing
 from tests.stateful.cluster import NODES
 from tests.stateful.rights import commands
+from tests.stateful.rights.decisions import Request, allows
 from tests.stateful.rights.edits import Edit, perform
-from tests.stateful.rights.model import OPERATOR
+from tests.stateful.rights.model import ADAS_TOKEN, GUEST, OPERATOR, Credential
 from tests.stateful.rights.rules import (
     credentials,
     owners,
@@ -29,6 +31,14 @@ SETTINGS = (
     repositories.grant,
     protection.protect,
     credentials.link_login,
+)
+CLOSING = (
+    *SETTINGS,
+    owners.change_cluster_admin,
+    owners.enable_account,
+    repositories.change_visibility,
+    credentials.revoke_token,
+    credentials.unlink_login,
 )
 
 
@@ -100,6 +110,54 @@ def restore_a_new_cluster(s):
     s.cluster.found_again()
     s.cluster.must("restore", _folder(s))
     _require_all_restored(s)
+
+
+@rule(1)
+def restore_an_earlier_backup(s):
+    """A caller may read only what both backups allow. With ``--reopen``, the earlier one decides.
+    The scenario then continues from the later backup."""
+    back_up(s)
+    earlier = deepcopy(s.model)
+    number = len(s.backups)
+    for _ in range(6):
+        with suppress(NoEffect):
+            perform(s, s.pick(CLOSING)(s)._replace(by=OPERATOR))
+    renamed = s.writable_repository()
+    old = s.model.name_of(renamed)
+    new = f"{old.partition('/')[0]}/later-{next(s.numbers)}"
+    perform(s, commands.rename_repository(old, new)._replace(by=OPERATOR))
+    back_up(s)
+    callers = [each for each in (GUEST, *s.credentials(revoked=True)) if each != ADAS_TOKEN]
+    revoked = earlier.tokens.keys() - s.model.tokens.keys()
+    callers += [Credential("token", name) for name in sorted(revoked)]
+    requests = [(each, Request("read", what)) for each in callers for what in earlier.having()]
+
+    s.cluster.found_again()
+    s.cluster.must("restore", _folder(s), "--number", number)
+    for credential, request in requests:
+        may_read = all(allows(each, credential, request) for each in (earlier, s.model))
+        require(
+            may_read or not _reads(s, earlier, credential, request),
+            f"{credential} reads {earlier.name_of(request.repository)} again",
+        )
+    s.cluster.must(
+        "restore", _folder(s), "--number", number, "--trust-names", "--accounts", "--reopen"
+    )
+    for credential, request in requests:
+        require(
+            _reads(s, earlier, credential, request) == allows(earlier, credential, request),
+            f"after --reopen, {credential} has other rights than in the backup",
+        )
+
+    s.cluster.found_again()
+    s.cluster.must("restore", _folder(s))
+    _require_all_restored(s)
+
+
+def _reads(s, model, credential, request):
+    secret = s.secret_of(credential)
+    headers = {"Authorization": f"Bearer {secret}" if secret else ""}
+    return s.send("GET", f"/repos/{model.name_of(request.repository)}/refs", None, headers).ok
 
 
 @rule(1)
