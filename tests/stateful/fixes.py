@@ -15,6 +15,7 @@ from node.service import sweeps
 from node.service.admin.mirror_rollbacks import MirrorRollbacks
 from node.service.backups import schedules
 from node.service.lfs.files import LargeFileService
+from node.service.pulls.keeper import CommitKeeper
 from node.service.write import client_pushes
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
@@ -123,6 +124,13 @@ _FIXES = (
         "sweep_as_previewed",
         "A sweep lists the orphans that it deletes.",
         rewritten(sweeps, "_garbage", ("listed(unreached - reach.named_files)", "[]")),
+    ),
+    Mutation(
+        "pull-commits",
+        "docs/reference/pull-requests.md",
+        "A pull request keeps the last head of its deleted branch.",
+        (rewritten(CommitKeeper, "before_push", ("if not deleted:", "if True:")),),
+        scenario="abandon_pull",
     ),
     Mutation(
         "default-branch",

@@ -41,6 +41,10 @@ class Pull:
     base: str
     state: str = "open"
     comments: dict[int, str] = field(default_factory=dict)
+    tip: Commit | None = field(default=None, compare=False)
+    """The last head, which must stay whatever happens to the branch."""
+    bases: set[Commit] = field(default_factory=set, compare=False)
+    """The tips that the base has had at writes of the record. Those may stay too."""
 
 
 @dataclass

@@ -1,4 +1,5 @@
-"""Pull requests as stored data: their numbers, states and comments. Merges have their own test."""
+"""Pull requests as stored data: their numbers, states, comments and commits.
+Merges have their own test."""
 
 import re
 
@@ -19,19 +20,53 @@ def open_pull(s):
         if pull.state == "open":
             body = {"state": "closed"}
             s.write(name, "PATCH", f"/api/v3/repos/{name}/pulls/{number}", body)
+            note_bases(repository)
             pull.state = "closed"
             repository.allow(RECORD_BYTES)
             return
     if repository.head not in repository.refs:
         raise NoEffect
     head = f"proposal-{next(s.numbers)}"
-    refs.push_onto(s, name, f"refs/heads/{head}", repository.refs[repository.head], is_large=False)
-    pull = Pull(s.text(20), head, repository.head.removeprefix("refs/heads/"))
+    tip = refs.push_onto(
+        s, name, f"refs/heads/{head}", repository.refs[repository.head], is_large=False
+    )
+    pull = Pull(s.text(20), head, repository.head.removeprefix("refs/heads/"), tip=tip)
     body = {"title": pull.title, "head": pull.head, "base": pull.base}
     opened = s.write(name, "POST", f"/api/v3/repos/{name}/pulls", body, size_bytes=RECORD_BYTES)
     number = opened.json["number"]
     require(number == len(repository.pulls) + 1, f"a new request of {name} is #{number}")
     repository.pulls[number] = pull
+    note_bases(repository)
+
+
+@rule(2)
+def abandon_pull(s):
+    """Deletes the branch of an open pull request, after a push that its record has not seen."""
+    name, repository = refs.with_commits(s)
+    if not any(pull.state == "open" for pull in repository.pulls.values()):
+        open_pull(s)
+    (pull,) = (each for each in repository.pulls.values() if each.state == "open")
+    ref = f"refs/heads/{pull.head}"
+    if ref not in repository.refs:
+        raise NoEffect
+    pull.tip = refs.push_onto(s, name, ref, pull.tip, is_large=s.chance(0.3))
+    note_bases(repository)
+    repository.allow(RECORD_BYTES)
+    refs.push(s, name, ref, None)
+    (shown,) = s.read(f"/api/v3/repos/{name}/pulls?state=open")
+    require(shown["head"]["sha"] == pull.tip.oid, f"#{shown['number']} has lost its last head")
+
+
+def note_bases(repository):
+    for pull in repository.pulls.values():
+        base = repository.refs.get(f"refs/heads/{pull.base}")
+        if base and pull.state == "open":
+            pull.bases.add(base)
+
+
+def kept_commits(repository):
+    tips = (tip for pull in repository.pulls.values() for tip in (pull.tip, *pull.bases))
+    return {commit for tip in tips for commit in tip.history}
 
 
 @rule(2)
@@ -42,6 +77,7 @@ def comment_on_pull(s):
     name, repository = s.repository()
     number = s.pick(repository.pulls)
     comments = repository.pulls[number].comments
+    note_bases(repository)
     if comments and s.chance(0.4):
         comment = s.pick(comments)
         s.write(name, "DELETE", f"/api/v3/repos/{name}/issues/comments/{comment}")
@@ -70,6 +106,9 @@ def check_pulls(s, name, repository):
             {comment["id"]: comment["body"] for comment in comments},
         )
     require_equal(shown, repository.pulls, f"the pull requests of {name}")
+    tips = [pull.tip for pull in repository.pulls.values() if s.is_unverified(name, pull.tip.oid)]
+    if tips:
+        refs.check_content(s, name, tips)
 
 
 @cluster_check

@@ -49,6 +49,8 @@ def collect_garbage(s, now=None):
     now = s.chance(0.6) if now is None else now
     if s.chance(0.7):
         s.attempt(refs.force_push)
+    pulls.note_bases(repository)
+    repository.allow(pulls.RECORD_BYTES * len(repository.pulls), requests=len(repository.pulls))
     path = f"/repos/{name}/sweep"
     before = _used_bytes(s, name)
     answer = s.send("POST", path, {"now": now, "delete_orphans": now})
@@ -73,7 +75,8 @@ def collect_garbage(s, now=None):
 
 
 def content_bytes(repository):
-    size_bytes = sum(len(commit.content) + refs.COMMIT_BYTES for commit in repository.commits)
+    commits = {*repository.commits, *pulls.kept_commits(repository)}
+    size_bytes = sum(len(commit.content) + refs.COMMIT_BYTES for commit in commits)
     size_bytes += sum(each.size_bytes for each in repository.statuses.values())
     size_bytes += sum(map(len, repository.orphans))
     size_bytes += sum(map(pulls.size_of, repository.pulls.values()))
