@@ -13,6 +13,7 @@ from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packet_size, packets, pkt
 from api.ssh.call import Call
+from node.access.shown_refs import ShownRefs
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
 from node.ports.stored import Stored
@@ -61,6 +62,9 @@ async def archive(call: Call) -> None:
         arguments = [
             line.removeprefix(b"argument ") for line in packets(request) if isinstance(line, bytes)
         ]
+        if qualified := _qualified(ShownRefs(service.access.state, register), arguments):
+            arguments = qualified
+            request = _request(arguments)
         named = (
             resolve(word.partition(b":")[0].decode(errors="replace"), register.refs) or ""
             for word in arguments
@@ -86,6 +90,27 @@ async def archive(call: Call) -> None:
         except FetchFailed as broke:
             await call.channel.write([broke.answer])  # pass on git's own error message
             raise
+
+
+def _qualified(refs: ShownRefs, arguments: Sequence[bytes]) -> list[bytes] | None:
+    """Gives the revision its full name if git would take it for a withheld ref."""
+    for at, argument in enumerate(arguments):
+        is_value = at > 0 and arguments[at - 1] in (b"--format", b"--prefix")
+        if is_value or argument.startswith(b"-"):
+            continue
+        word, colon, path = argument.partition(b":")
+        name = word.decode(errors="replace")
+        ref = resolve(name, refs)
+        if resolve(name, refs.register.refs) in (ref, name):
+            return None
+        if ref is None:
+            raise BadFetchRequest(f"no such ref: {name}")
+        return [*arguments[:at], ref.encode() + colon + path, *arguments[at + 1 :]]
+    return None
+
+
+def _request(arguments: Sequence[bytes]) -> bytes:
+    return b"".join(pkt(b"argument %b\n" % argument) for argument in arguments) + FLUSH_PKT
 
 
 async def _needed_conversion(
@@ -141,9 +166,8 @@ def _conversion(arguments: Sequence[bytes]) -> _Conversion | None:
             kept += [argument, *remaining] if argument == b"--" else [argument]
     if form not in _FORMS or (form == b"tar" and level is not None):
         return None
-    request = b"".join(pkt(b"argument %b\n" % argument) for argument in kept) + FLUSH_PKT
     revision = next((argument for argument in kept if not argument.startswith(b"-")), b"")
-    return _Conversion(request, _FORMS[form], level, revision.decode(errors="replace"))
+    return _Conversion(_request(kept), _FORMS[form], level, revision.decode(errors="replace"))
 
 
 async def _send_filled(

@@ -10,17 +10,17 @@ reserved for them too.
 """
 
 from collections.abc import Callable, Container, Iterable, Iterator, Mapping, Sequence
-from functools import partial
+from functools import cached_property, partial
 from types import MappingProxyType
 from typing import NamedTuple
 
 from node.access.records import EVERY_WRITER, Protection, protect_of, tag_of
 from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
-from node.access.short_names import namesakes, tracked_as
+from node.access.short_names import branches_hidden_by, namesakes, refs_hiding, tracked_as
 from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, OwnerId, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, Oid, OwnerId, RefName, RepoId
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import INCOMPLETE_PREFIXES, STANDARD_NAMESPACES, TEMPORARY_PREFIXES
 from node.protocol.model.refs import Ref, RefTable
@@ -42,8 +42,8 @@ _KEPT_FOR_REVIEW = (
     "a rule with approvals forbids deleting it, because it could then be created at any commit"
 )
 _BEGINS_REVIEWED = (
-    "it moves only by a merge, so it can be created only at the tip of a default branch that "
-    "needs the same approvals, or by someone whom 'gitquorum repo protect --skip-review' exempts"
+    "it moves only by a merge, so create it at the result of a reviewed merge into a branch that "
+    "needs the same approvals, or at the tip of such a default branch"
 )
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 _NOT_RESTORING = (
@@ -76,6 +76,24 @@ class Rule(NamedTuple):
     def protected(self) -> str:
         """The first words of a refusal."""
         return f"protected by the rules of {self.owner}" if self.owner else "protected"
+
+    @property
+    def reserves_names(self) -> bool:
+        """Whether no other ref may take the name of a branch that the rule covers. That holds for
+        each rule that an admin has set, unless it allows every writer everything."""
+        rule = self.protection
+        if rule is ALWAYS.get(self.pattern):
+            return False
+        is_open = "write" in rule.push and "write" in rule.force
+        return not is_open or bool(rule.statuses) or rule.strict or rule.approvals is not None
+
+
+class ReviewedMerge(NamedTuple):
+    """The merge of a pull request that a rule has required. Its base still contains the result."""
+
+    base: RefName
+    approvals: int
+    """How many approvals have counted."""
 
 
 class RequiredStatus(NamedTuple):
@@ -127,15 +145,17 @@ def refused(
     *,
     from_backup: bool = False,
     merged: RefName | None = None,
+    results: Mapping[Oid, Sequence[ReviewedMerge]] = MappingProxyType({}),
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are
     the existing refs. ``from_backup`` says whether a restore has created the repository. It matters
     only if ``mentions_restore``. ``merged`` is the base of a pull request that the push merges.
-    The rules with approvals have already judged that request."""
+    The rules with approvals have already judged that request. ``results`` has the merges whose
+    result a commit is. It matters only for a new branch."""
     rules = rules_of(access, repository)
     found = RefusedUpdates({}, {}, {})
     updates = list(updates)
-    applied = partial(_Rules, access, who, repository, head, refs, merged)
+    applied = partial(_Rules, access, who, repository, head, refs, merged, results)
     own = applied([rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
     owners = [rule for rule in rules if rule.owner]
@@ -145,7 +165,8 @@ def refused(
             and is_being_restored(refs)
             and right_of(access, who, CLUSTER) >= Right.ADMIN
         )
-        applied(owners).check(_not_restored(updates, refs, found, restores=restores), found)
+        checked = list(_not_restored(updates, refs, found, restores=restores))
+        applied(owners).check(checked, found)
     return found
 
 
@@ -201,12 +222,16 @@ class _Rules:
         head: RefName,
         refs: Mapping[RefName, Ref],
         merged: RefName | None,
+        results: Mapping[Oid, Sequence[ReviewedMerge]],
         rules: Sequence[Rule],
     ) -> None:
         self._who = who
         self._head = head
         self._refs = refs
         self._merged = merged
+        self._results = results
+        self._rules = rules
+        self._covering = partial(covering, access, repository, head, refs)
         self._owner = OwnerId(rules[0].owner)
         has = right_of(access, who, repository)
         right_to_rules = right_of(access, who, self._owner) if self._owner else has
@@ -228,10 +253,6 @@ class _Rules:
             for rule in reviewing
             if not is_among(rule.protection.skip_review)
         ]
-        # A repository's admin could add a rule to an unreviewed branch, so an owner trusts only its
-        # own rules.
-        of_head = covering(access, repository, head, refs, head) if reviewing else []
-        self._rules_of_head = [rule for rule in of_head if rule.owner or not self._owner]
 
         checking = [rule for rule in rules if rule.protection.statuses or rule.protection.strict]
         checking = [rule for rule in checking if not is_among(rule.protection.bypass)]
@@ -245,7 +266,7 @@ class _Rules:
         self._keeps_head = checks_head or (inherits_head and not self._may_lift)
 
     def check(
-        self, updates: Iterable[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()
+        self, updates: Sequence[RefUpdate], found: RefusedUpdates, limit: Sequence[str] = ()
     ) -> None:
         """Adds the updates that these rules, or the credential's ``limit``, refuse."""
         who = self._who
@@ -259,6 +280,7 @@ class _Rules:
                 )
             return self._push(ref)
 
+        written = {update.ref for update in updates if not update.deletes}
         for update in updates:
             ref = update.ref
             # An admin who could change the rules may hide refs, so restores and imports work.
@@ -268,6 +290,7 @@ class _Rules:
                 barred = push(each) or self._refuses_hiding(ref, each)
                 if barred and not why:
                     why = _hides(each, barred)
+            why = why or self._shares_name(update, written)
             if not why and update.old != ZERO_OID:
                 strict_refusal = self._undeletable if update.deletes else self._strict
                 rewound = self._force(ref) or strict_refusal(ref)
@@ -300,21 +323,72 @@ class _Rules:
         return ""
 
     def _may_begin(self, update: RefUpdate, rule: Protection) -> bool:
-        """Whether a branch may be created: as one of the repository's first, or at the tip of a
-        default branch that has had at least the same review."""
+        """Whether a branch may be created: as one of the repository's first, or at a commit that
+        has had at least the same review.
+
+        Of the commits that a merge brings, only its result qualifies. The others may hold changes
+        that a later commit has undone, and that the approved diff has therefore not shown.
+        """
         if not update.ref.startswith("refs/heads/"):
             return False
         if not has_branches(self._refs):
             return True
         tip = self._refs.get(self._head)
-        rules = (each.protection for each in self._rules_of_head)
-        return bool(tip and tip.oid == update.new) and any(
+        if tip and tip.oid == update.new and self._is_as_strict(self._head, rule):
+            return True
+        return any(
+            merge.approvals >= (rule.approvals or 0) and self._is_as_strict(merge.base, rule)
+            for merge in self._results.get(update.new, ())
+        )
+
+    def _is_as_strict(self, branch: RefName, rule: Protection) -> bool:
+        """Whether the branch needs at least the review that ``rule`` requires. A repository's admin
+        could add a rule to an unreviewed branch, so an owner trusts only its own rules."""
+        rules = (
+            each.protection for each in self._covering(branch) if each.owner or not self._owner
+        )
+        return any(
             each.approvals is not None
             and each.approvals >= (rule.approvals or 0)
             and rule.approvers in (EVERY_WRITER, each.approvers)
             and set(each.skip_review) <= set(rule.skip_review)
             for each in rules
         )
+
+    def _shares_name(self, update: RefUpdate, written: Container[RefName]) -> str:
+        """Keeps a protected branch and a ref that would hide it from existing together. A tag at
+        the branch's tip is refused too, because it stays behind when the branch moves.
+
+        The first branches are exempt, and so is an unfinished import or restore, which must not
+        lose a ref. ``shown_refs.py`` deals with the pairs that exist nevertheless.
+        """
+        ref = update.ref
+        is_branch = ref.startswith("refs/heads/")
+        if update.deletes or (is_branch and update.old != ZERO_OID):
+            return ""
+        if is_branch:
+            hiding = next(filter(self._refs.__contains__, refs_hiding(ref)), None)
+            if hiding and self._reserved(ref) and not self._is_being_filled:
+                advice = "choose another name, or ask an admin to delete that ref"
+                return f"{self._reserved(ref)}: {hiding} would hide it, so {advice}"
+            return ""
+        for branch in branches_hidden_by(ref):
+            if (branch not in self._refs and branch not in written) or self._is_being_filled:
+                continue
+            if self._reserved(branch):
+                return _hides(branch, f"{self._reserved(branch)}: choose another name")
+            if self._force(branch) and not self._may_lift:
+                return _hides(branch, self._force(branch))
+        return ""
+
+    @cached_property
+    def _is_being_filled(self) -> bool:
+        is_marked = any(_has_marker(self._refs, prefix) for prefix in INCOMPLETE_PREFIXES)
+        return is_marked or not has_branches(self._refs)
+
+    @cached_property
+    def _reserved(self) -> Callable[[RefName], str]:
+        return self._lookup((rule, rule.protected) for rule in self._rules if rule.reserves_names)
 
     def _hides_reviewed(self, update: RefUpdate) -> str:
         """An exemption from review must be explicit, so this binds admins too, except in the push
@@ -393,8 +467,8 @@ def mentions_restore(updates: Iterable[RefUpdate], refs: Mapping[RefName, Ref]) 
     return _has_marker(refs) or any(each.ref.startswith(_RESTORING) for each in updates)
 
 
-def _has_marker(refs: Mapping[RefName, Ref]) -> bool:
-    return isinstance(refs, RefTable) and RefName(_RESTORING.removesuffix("/")) in refs.folders
+def _has_marker(refs: Mapping[RefName, Ref], prefix: str = _RESTORING) -> bool:
+    return isinstance(refs, RefTable) and RefName(prefix.removesuffix("/")) in refs.folders
 
 
 def is_being_restored(refs: Mapping[RefName, Ref]) -> bool:

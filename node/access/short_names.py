@@ -11,9 +11,42 @@ such as ``deployed/main`` must keep working.
 from collections.abc import Iterator
 
 from node.protocol.model.ids import RefName
+from node.protocol.model.names import STANDARD_NAMESPACES
 
 _BRANCHES = "refs/heads/"
 _TAGS = "refs/tags/"
+
+HIDING_PREFIXES = (
+    "refs/",
+    "refs/tags/",
+    "refs/tags/heads/",
+    "refs/tags/refs/heads/",
+    "refs/tags/origin/",
+    "refs/tags/upstream/",
+)
+"""With one of these before a branch's name, a ref wins over that branch in a fetch or a clone."""
+
+
+def branches_hidden_by(ref: str) -> list[RefName]:
+    """Returns the branches over which the ref would win, if they exist."""
+    return [
+        RefName(_BRANCHES + ref.removeprefix(prefix))
+        for prefix in HIDING_PREFIXES
+        if _hides_as(prefix, ref)
+    ]
+
+
+def refs_hiding(branch: str) -> list[RefName]:
+    """Returns the refs that would win over the branch, if they exist."""
+    name = branch.removeprefix(_BRANCHES)
+    return [RefName(each + name) for each in HIDING_PREFIXES if _hides_as(each, each + name)]
+
+
+def _hides_as(prefix: str, ref: str) -> bool:
+    """A branch named ``heads/main`` or ``tags/v1`` has no claim to another branch or to a tag."""
+    return ref.startswith(prefix) and not (
+        prefix == "refs/" and ref.startswith(STANDARD_NAMESPACES)
+    )
 
 
 def tracked_as(ref: str, head: RefName) -> RefName | None:

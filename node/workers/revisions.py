@@ -33,11 +33,8 @@ def short_name(ref: str) -> str:
 
 
 def link_name(ref: str, refs: Container[str]) -> str:
-    """Returns the short name of ``ref``, or its full name if the short name would resolve to
-    another ref."""
+    """Returns the short name of ``ref``, or its full name if the short name could mean another
+    ref. A protected branch wins even over a tag."""
     name = short_name(ref)
-    return (
-        name
-        if resolve(name, refs) in (ref, None) and name != "HEAD" and not FULL_ID.fullmatch(name)
-        else ref
-    )
+    is_shared = any(each != ref and each in refs for each in candidates(name))
+    return ref if is_shared or name == "HEAD" or FULL_ID.fullmatch(name) else name

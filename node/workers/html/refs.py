@@ -61,14 +61,12 @@ def show(git: Git, job: PageJob) -> PageResult:
 
 def link_names(git: Git, refs: list[str]) -> dict[str, str]:
     """Returns an unambiguous name for each ref."""
-    rivals = []
-    for ref in refs:
-        for candidate in candidates(short_name(ref)):
-            if candidate == ref:
-                break
-            if candidate.startswith("refs/"):
-                rivals.append(candidate)
-
+    rivals = [
+        candidate
+        for ref in refs
+        for candidate in candidates(short_name(ref))
+        if candidate != ref and candidate.startswith("refs/")
+    ]
     listed = git.output("for-each-ref", "--format=%(refname)", *rivals) if rivals else b""
     existing = {*refs, *text_of(listed).split("\n")}
     return {ref: link_name(ref, existing) for ref in refs}

@@ -172,9 +172,31 @@ def _may_update(model, caller, request):
         for _, pattern, rule in rules_of(model, request.repository)
         if matches(pattern, request.ref)
     )
-    return all(_satisfies(model, caller, request, rule) for rule in rules) and _may_hide(
-        model, caller, request
+    return (
+        all(_satisfies(model, caller, request, rule) for rule in rules)
+        and _may_hide(model, caller, request)
+        and not _shares_name(model, request)
     )
+
+
+def _shares_name(model, request):
+    """A branch that a rule of an admin's protects cannot exist together with a tag of its name."""
+    repository = model[request.repository]
+    has_branches = any(ref.startswith("refs/heads/") for ref in repository.refs)
+    if request.commit is None or not has_branches:
+        return False
+    rules = [*repository.rules.items(), *model[repository.owner].rules.items()]
+    for branch in MAIN, "refs/heads/release/1":
+        tag = branch.replace("refs/heads/", "refs/tags/origin/")
+        adds_tag = request.ref == tag and branch in repository.refs
+        adds_branch = request.ref == branch and branch not in repository.refs
+        if adds_tag or (adds_branch and tag in repository.refs):
+            return any(matches(pattern, branch) and _restricts(rule) for pattern, rule in rules)
+    return False
+
+
+def _restricts(rule):
+    return bool(rule.statuses) or rule.strict or "write" not in rule.push & rule.force
 
 
 def _may_hide(model, caller, request):

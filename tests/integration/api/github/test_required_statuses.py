@@ -81,7 +81,7 @@ async def test_every_route_that_moves_a_ref_needs_the_statuses(tmp_path):
             answer = await ada(method, path, body, 409 if "restore-ref" in path else 422)
             assert f"{LACKS}: ci is missing" in answer.body.decode(), path
         response = await bob("POST", "git/refs", {"ref": "refs/tags/main", "sha": second}, 422)
-        assert LACKS in response.json["message"]
+        assert "would hide refs/heads/main" in response.json["message"]
         for name, commit in (
             ("origin/main", first),
             ("origin/release/9", second),
