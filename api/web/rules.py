@@ -20,6 +20,7 @@ from node.access.records import (
 )
 from node.access.removals import Json, added_to
 from node.access.reporters import why_unknown
+from node.access.rule_patches import completed
 from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
 
@@ -56,7 +57,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
         if rule.keys() & {"approvers", "skip_review"} and not has_approvals:
             raise NotDone("Not done: choose the required approvals too.", at="approvals")
         for_statuses = {"reporters"} if has_approvals else {"bypass", "reporters", "strict"}
-        if rule.keys() & for_statuses and not has_statuses:
+        if any(map(rule.get, for_statuses)) and not has_statuses:
             raise NotDone("Not done: enter the required statuses too.", at="statuses")
 
         ended = _NO_APPROVALS if ends_review else {}
@@ -69,13 +70,16 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
             ends_review or "approvals" in rule
         )
         if "statuses" in rule or is_review_alone:
-            cleared |= {"strict": False, "bypass": ()}
+            cleared["bypass"] = ()
+        if is_review_alone and ends_review and "statuses" not in rule:
+            cleared["strict"] = False
         return {"protect": {pattern: ended | cleared | rule}}
 
     await req.service.access.try_refresh()  # a token may just have been created on another node
     record = req.service.access.state.record(forms.record_of(req))
     present = protect_of(record).get(pattern, Protection())
-    message = _described(patch_of(record)["protect"][pattern], present)
+    patch = patch_of(record)["protect"][pattern]
+    message = _described(completed(msgspec.to_builtins(present), patch), present)
     if req.found and "reporters" in rule:
         _check_reporters(req, pattern, rule["reporters"])
     scope = "" if req.found else f" in all repositories of {forms.record_of(req)}"
@@ -87,8 +91,9 @@ def _rule_in(fields: Fields) -> dict[str, Any]:
     """Returns the settings that are filled in."""
     rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in _LISTS}
     rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
-    rule["strict"] = fields.get("strict") == "yes"
     filled = {field: value for field, value in rule.items() if value}
+    if fields.get("strict") in ("yes", "no"):
+        filled["strict"] = fields["strict"] == "yes"
     approvals = fields.get("approvals", "")
     if approvals in _APPROVALS:
         filled["approvals"] = _APPROVALS[approvals]

@@ -13,6 +13,7 @@ from node.access import links
 from node.access.edit import merged
 from node.access.protect import ALWAYS
 from node.access.records import NAME_LISTS, Protection
+from node.access.rule_patches import adds_approvals, with_completed_rules
 from node.access.rules import RIGHTS
 from node.access.visibility import completed
 
@@ -45,7 +46,7 @@ Review = Callable[[Iterable[Removal]], None]
 
 def removed_by(name: str, record: Json, patch: Json) -> list[Removal]:
     """Returns what a merge patch takes from the record of this name."""
-    after: Any = merged(record, completed(patch))
+    after: Any = merged(record, with_completed_rules(record, completed(patch)))
     found = list(_of_visibility(record, after))
     for setting in patch:
         old = record.get(setting)
@@ -126,6 +127,8 @@ def _of_rule(pattern: str, before: Json, after: Json | None) -> Iterator[Removal
         yield Removal(f"stop requiring the status {context} for {refs}")
     if old["strict"] and not new["strict"]:
         yield Removal(f"stop requiring that a new commit of {refs} contains the current one")
+    elif adds_approvals(old, new) and not new["strict"]:
+        yield Removal(f"let a merge into {refs} land files that the statuses have not tested")
     yield from _of_approvals(refs, old["approvals"], new["approvals"])
     if after is None:
         return

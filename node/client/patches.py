@@ -7,6 +7,7 @@ from typing import Any
 
 from node.access.hooks import PREFIX
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, decode, encode
+from node.access.rule_patches import adds_approvals
 from node.answers.records import ShownRecord
 from node.client.records import Patch, portions
 
@@ -35,6 +36,8 @@ def difference(before: Any, after: Any) -> dict[str, Any]:
                 patch[name] = inner
         elif name not in before or old != value:
             patch[name] = value
+    if adds_approvals(before, patch):
+        patch["strict"] = after.get("strict")  # otherwise the node would set it
     return patch
 
 

@@ -26,6 +26,7 @@ from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
 from node.access.protect import Rule
 from node.access.records import EVERY_WRITER, Protection
+from node.access.rule_patches import adds_approvals
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.github.values import Json, escaped
@@ -51,6 +52,10 @@ _UNREVIEWED: Json = {
 _APPROVALS_KEPT = (
     "The rule still requires pull requests. To stop that, "
     "send DELETE to its required_pull_request_reviews"
+)
+_UNTESTED = (
+    "The statuses now apply to a pull request's head. Because strict is false, a merge can land "
+    "files that they have not tested"
 )
 _WRITERS = frozenset({"read", "write"})
 
@@ -122,9 +127,14 @@ async def update(req: ApiRequest) -> Json:
     if asked.required_pull_request_reviews is not None:
         fields |= await reviews.fields_of(req, asked.required_pull_request_reviews, reviews.INITIAL)
     before = _own_rule(req) or Protection()
+    adds = adds_approvals(structs.asdict(before), fields)
+    if checks and checks.strict is None:
+        fields["strict"] = adds or (before.strict and before.approvals is not None)
     await records.edit(req, {"protect": {_ref(req): fields}})
     if asked.required_pull_request_reviews is None and before.approvals is not None:
         req.headers[NOTES_HEADER] = _APPROVALS_KEPT
+    elif adds and not fields["strict"]:
+        req.headers[NOTES_HEADER] = _UNTESTED
     return _shown(req, structs.replace(before, **fields))
 
 

@@ -18,7 +18,8 @@ Approvals = Annotated[
     typer.Option(
         help=(
             "Let the branches move only by the merge of a pull request with this many approvals. "
-            "Required statuses then apply to the request's head."
+            "Required statuses then apply to the pull request's head, so a rule that already has "
+            "some becomes --strict, unless you add --no-strict."
         ),
         metavar="N",
         min=0,

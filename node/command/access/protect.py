@@ -9,16 +9,19 @@ import typer
 
 from node.access.protect import ALWAYS, full_pattern
 from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER
-from node.access.ref_patterns import overlap
+from node.access.ref_patterns import lookup, overlap
 from node.access.removals import added_to, removed_by
 from node.access.reporters import why_unknown
+from node.access.rule_patches import adds_approvals, completed
+from node.access.short_names import branches_hidden_by
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
-from node.answers.repositories import Repository
+from node.answers.repositories import RefPage, Repository
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record, repository_key
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get
+from node.client.sending.pieces import REFS_PAGE, all_pages
 from node.command.access.approvals import (
     NO_APPROVALS,
     Approvals,
@@ -44,7 +47,8 @@ Target = Annotated[
 
 _DEFAULT = ShownRule(push=["write"], force=["admin"])
 _ADD_HINT = "to extend a list instead of replacing it, use --add"
-_NO_STATUSES = dict.fromkeys(("statuses", "strict", "bypass", "terraform", "reporters"))
+_NO_STATUSES = dict.fromkeys(("statuses", "bypass", "terraform", "reporters"))
+_WITHHELD_NAMED = 5
 
 
 def protect(
@@ -205,6 +209,9 @@ def _change(
         present = _own(key, found).get(refs)
         return added_to(present, rule) if rule and present is not None else rule
 
+    def applied(found: ShownRecord, patch: Patch | None) -> Patch:
+        return {"protect": {refs: patch and _completed(_own(key, found).get(refs, {}), patch)}}
+
     def patch_of(found: ShownRecord) -> Patch:
         if rule:
             _check_settings(name, refs, _own(key, found).get(refs), rule)
@@ -213,8 +220,8 @@ def _change(
             reason = why_unknown(tokens, before, found.get("tokens", {}), found.get("jobs", {}))
             if reason:
                 raise CommandError(reason, Exit.USAGE)
-        adding = {"protect": {refs: extended(found)}}
-        patch = adding if add else {"protect": {refs: rule}}
+        adding = applied(found, extended(found))
+        patch = adding if add else applied(found, rule)
         removals = removed_by(key, found, patch)
         add_keeps_more = refs in found.get("protect", {}) and removals != removed_by(
             key, found, adding
@@ -234,6 +241,12 @@ def _change(
         rule = extended(found)
         _warn_of_open_lists(rule or {}, output)
     old = own.get(refs, {})
+    if rule and adds_approvals(old, rule) and "strict" not in {**old, **rule}:
+        output.warning(
+            "the rule is now --strict: a pull request must contain the branch's tip, so that the "
+            "statuses still test the files that land; to accept untested merges, add --no-strict"
+        )
+    rule = rule and _completed(old, rule)
     if rule and "approvals" in rule and "skip_review" in old and "skip_review" not in rule:
         output.warning(
             f"the rule still exempts {', '.join(old['skip_review'])} from review; "
@@ -255,8 +268,18 @@ def _change(
     elif rule is None and refs not in own:
         output.warning(f"there was no rule for {refs}; see: {see}")
     _warn_of_overlaps(url, name, key, refs, own, output)
+    if "/" in key and rule is not None and refs not in found.get("protect", {}):
+        _warn_of_withheld_refs(url, name, refs, output)
     kind = "repo_id" if "/" in key else "owner"
     output.result({kind: key, "protect": {refs: rule}, **done})
+
+
+def _completed(present: ShownRule, patch: Patch) -> Patch:
+    """Adds what follows from the patch. ``--no-status`` keeps ``strict`` for a rule's approvals."""
+    rule = {**present, **patch}
+    if patch.get("statuses", ()) is None and rule.get("approvals") is None:
+        return {**patch, "strict": None}
+    return dict(completed(present, patch))
 
 
 def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patch) -> None:
@@ -271,7 +294,7 @@ def _check_settings(name: str, refs: str, present: ShownRule | None, patch: Patc
         raise CommandError(
             f"the rule for {refs} requires no pull request: add --approvals N", Exit.USAGE
         )
-    needing_statuses = patch.keys() & _NO_STATUSES.keys()
+    needing_statuses = patch.keys() & {*_NO_STATUSES, "strict"}
     if "approvals" in rule or (present or {}).get("strict"):
         needing_statuses -= {"strict"}
     if rule.get("strict") or (present or {}).get("bypass"):
@@ -304,6 +327,28 @@ def _warn_of_overlaps(
         if overlap(resolved(refs), resolved(other)):
             whose = f"the rule of {owner}" if owner else "the rule"
             output.warning(f"{whose} for {other} applies too, and may still refuse; see: {see}")
+
+
+def _warn_of_withheld_refs(url: str, name: str, refs: str, output: Output) -> None:
+    """It never fails, because the change has succeeded."""
+    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
+    try:
+        pages = list(all_pages(url, path, "cursor", name, RefPage))
+    except (NodeSilent, CommandError):
+        return
+    tips = {each["name"]: each["peeled"] or each["oid"] for page in pages for each in page["refs"]}
+    covers = lookup({pages[0]["head"] if refs == "HEAD" else refs: "yes"})
+    withheld = [
+        ref
+        for ref, tip in tips.items()
+        if any(covers(each) and tips.get(each, tip) != tip for each in branches_hidden_by(ref))
+    ]
+    if withheld:
+        more = " and others" if len(withheld) > _WITHHELD_NAMED else ""
+        output.warning(
+            "fetches leave out a ref that would hide a protected branch, so rename or delete "
+            f"{', '.join(withheld[:_WITHHELD_NAMED])}{more}"
+        )
 
 
 def _show(url: str, name: str, key: str, output: Output) -> None:
