@@ -2,9 +2,11 @@
 
 A report has three parts, which follow each other through its pages:
 
-1. the times without a rule (``rule_history.py``), and the time before the history begins;
+1. the times without a rule or with another repository under the name (``rule_history.py``), and
+   the time before the history begins;
 2. the merges of that earlier time, whose evidence a restore or a recovery has kept;
-3. the moves in the repository's history. A merge among them is shown with its evidence.
+3. the moves in the repository's history. A merge among them is shown with its evidence. A change
+   of the default branch is listed too, because it changes what a clone checks out.
 
 What history does not show gets a row of its own, so a report never looks complete by mistake.
 """
@@ -243,7 +245,24 @@ class ReviewReport:
                 if update.ref == ref and update.old != update.new:
                     row = await self._move(asked, request, update)
                     rows.append(replace(row, at_ms=request.at_ms, version=version))
+            if change.kind is not ChangeKind.CREATE:
+                rows += await self._new_default(asked, request, version)
         return rows
+
+    async def _new_default(self, asked: Question, request: Request, version: int) -> list[Row]:
+        """Returns a row if the request makes the branch the default one, or ends that. One that
+        also moves refs has only chosen the first default branch."""
+        if not request.head or request.updates or copied_by(asked.register, request):
+            return []
+        before = await self._rules.default_before(asked.register, version)
+        if before == request.head or (before and asked.ref not in (before, request.head)):
+            return []
+        former = before.removeprefix("refs/heads/") if before else "an unknown one"
+        present = request.head.removeprefix("refs/heads/")
+        detail = f"the default branch was changed from {former} to {present}"
+        return [
+            Row(Finding.UNKNOWN, request.at_ms, version=version, by=request.actor, detail=detail)
+        ]
 
     async def _move(self, asked: Question, request: Request, update: RefUpdate) -> Row:
         row = Row(Finding.PUSHED, request.at_ms, old=update.old, new=update.new, by=request.actor)
@@ -276,6 +295,7 @@ class ReviewReport:
 
 
 _LAPSES = {
+    Cover.ELSEWHERE: (Finding.UNKNOWN, "the name led to another repository"),
     Cover.NONE: (Finding.NO_RULE, "no rule required an approval"),
     Cover.UNKNOWN: (
         Finding.UNKNOWN,

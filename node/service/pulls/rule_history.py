@@ -1,7 +1,8 @@
-"""Finds the times at which no rule required an approval on a branch.
+"""Finds the times at which no rule required an approval on a branch, or at which a name of its
+repository led to another repository.
 
-That depends on the repository's record, on its owner's record, and on its name, which says which
-records those are. The search starts from their present values, and undoes the changes of
+The former depends on the repository's record, on its owner's record, and on its name, which says
+which records those are. The search starts from their present values, and undoes the changes of
 ``gitquorum/access`` one by one. A rule for ``HEAD`` also depends on the default branch, which is in
 the repository's own history. A time that either history does not show is unknown.
 """
@@ -26,7 +27,7 @@ from node.access.records import (
     tag_of,
 )
 from node.access.ref_patterns import lookup
-from node.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag
+from node.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
 from node.common.period import ALWAYS, Period, with_neighbors
 from node.ports.errors import HistorySkipped, RepositoryAbsent
 from node.protocol.model.change import ChangeKind, Request
@@ -45,6 +46,8 @@ BLOBS_AT_ONCE = 64
 class Cover(IntEnum):
     """Whether a branch needs an approval. Of several rules, the highest value counts."""
 
+    ELSEWHERE = -1
+    """A name that now leads to the repository led to another one."""
     NONE = 0
     UNKNOWN = 1
     IF_DEFAULT = 2
@@ -75,6 +78,8 @@ class _Facts(NamedTuple):
     cover: Cover = Cover.NONE
     name: str = ""
     """A listed repository's name, or the name to which an owner was renamed."""
+    leads_to: str = ""
+    """The ID of the repository to which a list entry's name leads."""
 
 
 _Values = Mapping[tuple[RefName, Oid], _Facts]
@@ -94,7 +99,7 @@ class RuleHistory:
     async def lapses(
         self, register: Register, ref: RefName, period: Period, client: str
     ) -> list[Span]:
-        """Returns the parts of the period whose cover is ``NONE`` or ``UNKNOWN``."""
+        """Returns the parts of the period whose cover is ``UNKNOWN`` or lower."""
         spans = _within(period, await self._by_rules(register, ref, period.since_ms, client))
         lapses = [each for each in spans if each.cover < Cover.IF_DEFAULT]
         doubtful = [each for each in spans if each.cover is Cover.IF_DEFAULT]
@@ -105,6 +110,15 @@ class RuleHistory:
                 parts = _within(Period(span.since_ms, span.until_ms), heads)
                 lapses += (each for each in parts if each.cover is not Cover.REQUIRED)
         return lapses
+
+    async def default_before(self, register: Register, version: int) -> RefName | None:
+        """Returns the default branch before this version, or ``None`` if that is unknown."""
+        earlier = range(all_versions(register).start, version)
+        async with aclosing(self._backward(register, earlier)) as requests:
+            async for _, kind, request in requests:
+                if head := _head_set_by(kind, request):
+                    return head
+        return None
 
     async def _by_rules(
         self, register: Register, ref: RefName, since_ms: float, client: str
@@ -133,15 +147,18 @@ class RuleHistory:
                 break
             names |= named
 
+        # A former name still leads here until another repository takes it.
+        own = [name for name in names if self._access.state.lists.id_of(name) == repository]
         steps = []
         for edit in edits:
-            steps.append(Span(edit.at_ms, inf, _cover(repository, state, values), edit.actor))
+            steps.append(Span(edit.at_ms, inf, _cover(repository, own, state, values), edit.actor))
             state |= edit.old
-        steps.append(Span(known_from_ms, inf, _cover(repository, state, values)))
+        steps.append(Span(known_from_ms, inf, _cover(repository, own, state, values)))
         return _joined(steps)
 
     def _tags_of(self, names: Iterable[str]) -> Iterator[RefName]:
         for name in names:
+            yield entry_tag(name)
             yield tag_of(name)
             yield from map(tag_of, self._access.state.all_names(name.partition("/")[0]))
 
@@ -197,7 +214,7 @@ class RuleHistory:
                 if version < first and not steps:
                     return [Span(-inf, inf, cover(register.head))]
                 known_from_ms = request.at_ms
-                head = request.head or (DEFAULT_HEAD if kind is ChangeKind.CREATE else None)
+                head = _head_set_by(kind, request)
                 if head:
                     steps.append(Span(request.at_ms, inf, cover(head), request.actor))
                 if head and version < first:
@@ -239,6 +256,10 @@ async def versions_of(history: HistoryReader, register: Register, period: Period
     return range(spans[0].start, spans[-1].stop) if spans and not search.notes else versions
 
 
+def _head_set_by(kind: ChangeKind, request: Request) -> RefName | None:
+    return request.head or (DEFAULT_HEAD if kind is ChangeKind.CREATE else None)
+
+
 def _decoded(
     pairs: Iterable[tuple[RefName, Oid]], blobs: Mapping[Oid, bytes], ref: RefName
 ) -> _Values:
@@ -248,11 +269,13 @@ def _decoded(
 def _facts(tag: RefName, blob: bytes, ref: RefName) -> _Facts:
     try:
         if tag.startswith(ENTRY_PREFIX):
-            listing = decode_entry(blob).listing
+            entry = decode_entry(blob)
+            listing = entry.listing
             if listing is None:
-                return _Facts()
+                return _Facts(leads_to=entry.leads_to)
             # Nothing can be pushed to a repository in the trash, or during its recovery.
-            return _Facts(Cover.NONE if listing.state == "live" else Cover.REQUIRED, listing.key)
+            cover = Cover.NONE if listing.state == "live" else Cover.REQUIRED
+            return _Facts(cover, listing.key, entry.leads_to or key_of(tag) or "")
         record = decode(name_of(tag), blob)
     except (msgspec.DecodeError, RecordRefused):
         return _Facts(Cover.UNKNOWN)
@@ -264,10 +287,17 @@ def _facts(tag: RefName, blob: bytes, ref: RefName) -> _Facts:
     return _Facts(Cover.IF_DEFAULT if "HEAD" in patterns else Cover.NONE)
 
 
-def _cover(repository: str, state: Mapping[RefName, Oid], values: _Values) -> Cover:
+def _cover(
+    repository: str, names: Sequence[str], state: Mapping[RefName, Oid], values: _Values
+) -> Cover:
     def facts(tag: RefName) -> _Facts:
         return values.get((tag, state.get(tag, ZERO_OID)), _Facts())
 
+    entries = [facts(entry_tag(name)) for name in names]
+    if any(each.leads_to not in ("", repository) for each in entries):
+        return Cover.ELSEWHERE
+    if any(each.cover is Cover.UNKNOWN for each in entries):
+        return Cover.UNKNOWN
     listing = facts(entry_tag(repository))
     if listing.cover is not Cover.NONE:
         return listing.cover
