@@ -18,6 +18,7 @@ from api.rest.router import RestRouter
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.revisions import rev_of
 from node.access.rules import ANONYMOUS
+from node.access.shown_refs import ShownRefs
 from node.answers.repositories import SearchResult
 from node.facade import Service
 from node.ports.errors import FetchFailed
@@ -93,7 +94,7 @@ class SearchRoutes:
         )
         require_complete(register)
         folder = await contents.folder(register)
-        at = rev_of(register, rev)
+        at = rev_of(ShownRefs(self._service.access.state, register), rev)
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         job = Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
         signed_in = request.state.who is not ANONYMOUS

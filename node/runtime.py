@@ -139,6 +139,7 @@ from node.service.pulls.announcements import AnnouncedPulls
 from node.service.pulls.keeper import CommitKeeper
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.published_records import PublishedRecords
+from node.service.pulls.reviewed_merges import ReviewedMerges
 from node.service.pulls.service import pull_service
 from node.service.pulls.store import PullStore
 from node.service.read.bundles import BundleCache
@@ -785,7 +786,8 @@ class GitServices:
             locks=self.locked_files,
         )
         statuses = RequiredStatuses(reads, self.metadata, access)
-        self.protector = Protector(env.config, storage.journal, replicas, access, statuses)
+        merges = ReviewedMerges(reads, self.pulls)
+        self.protector = Protector(env.config, storage.journal, replicas, access, statuses, merges)
 
 
 class Administration:

@@ -17,6 +17,8 @@ from types import MappingProxyType
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
+from node.access.shown_refs import ShownRefs
+from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.outpost_refs import KEPT_PREFIXES, below, is_kept_ref, visible
@@ -56,12 +58,12 @@ Lines = Callable[[Mapping[RefName, Ref], Sequence[RefName]], list[str]]
 
 
 async def prepared(
-    advertise: Callable[[Register], Iterator[bytes]], register: Register
+    advertise: Callable[[Register], Iterator[bytes]], access: AccessState, register: Register
 ) -> Iterator[bytes]:
-    """Calls ``advertise`` to list and sort the refs.
+    """Calls ``advertise`` to list and sort the refs for a fetch.
     The call runs in a thread if the refs must be read from disk (N7)."""
     if register.refs.resident is register.refs:
-        return advertise(register)
+        return advertise(ShownRefs(access, register).for_listing())
     return await asyncio.to_thread(advertise, register)
 
 

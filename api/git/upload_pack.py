@@ -100,7 +100,8 @@ async def answer_fetch(
         heads = {}
         if asked.pull_prefixes:
             heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes)
-        pieces = await prepared(lambda each: ls_refs(each, asked, heads), register)
+        access = service.access.state
+        pieces = await prepared(lambda each: ls_refs(each, asked, heads), access, register)
         await send_pieces(exchange, RESULT, pieces)
     else:
         body = share.one_copy((register.repository, version, asked.same), body)

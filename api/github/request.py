@@ -244,7 +244,7 @@ class ApiRequest(PageRequest):
 
     def rev(self, word: str) -> Rev:
         """Resolves a revision. An empty string means the default branch."""
-        return rev_of(self.register, word or "HEAD")
+        return rev_of(self.refs, word or "HEAD")
 
     async def revision(self, word: str) -> Rev:
         """Resolves a revision that may end in git's suffixes for ancestors and trees, such as

@@ -46,7 +46,8 @@ async def fetch_v0(call: Call) -> None:
     channel = call.channel
     async with call.request("refs", kind="refs") as exchange:
         register = await reads.to_fetch(ssh_context.service, exchange, call.name, call.fresh)
-        await channel.write(await advertise.prepared(advertise.upload_pack_v0, register))
+        access = ssh_context.service.access.state
+        await channel.write(await advertise.prepared(advertise.upload_pack_v0, access, register))
 
     if await channel.more(SILENT_S) and not channel.ends():
         async with call.request("clone") as exchange:

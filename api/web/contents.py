@@ -46,26 +46,26 @@ async def front(req: PageRequest) -> Page | Response:
 
 def _default(req: PageRequest) -> Rev:
     """Returns the default branch, or another branch if the default branch was never pushed."""
-    rev = rev_of(req.register, "HEAD")
+    rev = rev_of(req.refs, "HEAD")
     if rev.oid:
         return rev
     first_branch = next(iter(branches(req.register)), "HEAD")
-    return rev_of(req.register, first_branch)
+    return rev_of(req.refs, first_branch)
 
 
 async def files(req: PageRequest) -> Page | Response:
-    rev, path = rev_and_path(req.register, req.parts["location"])
+    rev, path = rev_and_path(req.refs, req.parts["location"])
     return await _with_bar(req, "files", rev, path, source=req.query("source") == "1")
 
 
 async def of_other_servers(req: PageRequest) -> Response:
     """Redirects file URLs that are in GitHub's or Gitea's format."""
     parse = qualified if req.parts["form"] == "src" else guess
-    found = parse(req.register, req.parts["location"])
+    found = parse(req.refs, req.parts["location"])
     if found is None:
         raise NotFound
     rev, path = found
-    if rev.oid and rev_of(req.register, rev.word) != rev:
+    if rev.oid and rev_of(req.refs, rev.word) != rev:
         # A ref has the same name as this short id, so use the full id.
         oid = (await run_page(req, "archive", rev)).oid
         if not oid:
@@ -77,7 +77,7 @@ async def of_other_servers(req: PageRequest) -> Response:
 
 async def log(req: PageRequest) -> Page | Response:
     location = req.parts["location"]
-    rev, path = rev_and_path(req.register, location) if location else (_default(req), "")
+    rev, path = rev_and_path(req.refs, location) if location else (_default(req), "")
     if not req.register.refs or not (location or rev.oid):
         return await front(req)
     page = req.number("page", 1, PAGES_MAX)
@@ -87,33 +87,33 @@ async def log(req: PageRequest) -> Page | Response:
 
 
 async def find(req: PageRequest) -> Page | Response:
-    rev, path = rev_and_path(req.register, req.parts["location"])
+    rev, path = rev_and_path(req.refs, req.parts["location"])
     return await _with_bar(
         req, "find", rev, path, query=_search_text(req), names_only=bool(req.query("names"))
     )
 
 
 async def blame(req: PageRequest) -> Page | Response:
-    rev, path = rev_and_path(req.register, req.parts["location"])
+    rev, path = rev_and_path(req.refs, req.parts["location"])
     return await _with_bar(req, "blame", rev, path, plain_blame=req.query("plain") == "1")
 
 
 async def commit(req: PageRequest) -> Page:
     """Shows a commit and the branches that contain it.
     The page therefore depends on the repository's version."""
-    rev = rev_of(req.register, req.parts["rev"])
-    tag_oid = tag_object(req.register, rev)
+    rev = rev_of(req.refs, req.parts["rev"])
+    tag_oid = tag_object(req.refs, rev)
     version = req.register.position.version
     options = diff_options(req)
     if req.service.pulls.advice.has_closed(req.register):
-        options["base_oid"] = rev_of(req.register, "HEAD").oid or rev.oid
+        options["base_oid"] = rev_of(req.refs, "HEAD").oid or rev.oid
     page = await _streamed(req, "log", "commit", rev, tag_oid=tag_oid, version=version, **options)
     return await pull_links.of_commit(req, page)
 
 
 async def compare(req: PageRequest) -> Page:
-    base = rev_of(req.register, req.parts["base"] or "HEAD")
-    rev = rev_of(req.register, req.parts["rev"] or "HEAD")
+    base = rev_of(req.refs, req.parts["base"] or "HEAD")
+    rev = rev_of(req.refs, req.parts["rev"] or "HEAD")
     options = diff_options(req)
     page = await _streamed(
         req, "refs", "compare", rev, base=base.word, base_oid=base.oid, **options
@@ -122,7 +122,7 @@ async def compare(req: PageRequest) -> Page:
 
 
 async def refs(req: PageRequest) -> Page:
-    rev = Rev(req.register.head, rev_of(req.register, "HEAD").oid)
+    rev = Rev(req.register.head, rev_of(req.refs, "HEAD").oid)
     page = req.number("page", 1, PAGES_MAX)
     version = req.register.position.version
     query = _search_text(req)
@@ -264,7 +264,7 @@ async def _with_bar(
         page.html = bar + page.html
         page.title = "" if front else result.title
         is_found = result.commit or (result.status == 200 and not result.html)
-        page.rev = rev.word if is_found and rev != rev_of(req.register, "HEAD") else ""
+        page.rev = rev.word if is_found and rev != rev_of(req.refs, "HEAD") else ""
 
     tab = "log" if kind == "log" else "files"
     return await _streamed(req, tab, kind, rev, path, add_bar, **options)

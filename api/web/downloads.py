@@ -58,7 +58,7 @@ class Blob:
 
 
 async def raw(req: PageRequest) -> Page | ASGIApp:
-    rev, path = rev_and_path(req.register, req.parts["location"])
+    rev, path = rev_and_path(req.refs, req.parts["location"])
     result = await run_page(req, "blob", rev, path)
     if not result.oid:
         return _absent(result)
@@ -96,7 +96,7 @@ async def is_lost(req: PageRequest, file: LargeFile) -> bool:
 
 
 async def patch(req: PageRequest) -> Page | ASGIApp:
-    result = await run_page(req, "patch", rev_of(req.register, req.parts["rev"]))
+    result = await run_page(req, "patch", rev_of(req.refs, req.parts["rev"]))
     if not result.oid:
         return _absent(result)
     return await download(req, Export("patch", result.oid), TEXT)
@@ -120,8 +120,8 @@ def _archived(req: PageRequest) -> tuple[Rev, str]:
     oid, _, label = word.partition("/")
     is_full_id = FULL_ID.fullmatch(oid) and len(oid) == req.register.object_format.oid_digits
     if is_full_id and _LABEL.fullmatch(label):
-        return rev_of(req.register, oid), label
-    rev = rev_of(req.register, word)
+        return rev_of(req.refs, oid), label
+    rev = rev_of(req.refs, word)
     return rev, short_name(rev.word).replace("/", "-")
 
 

@@ -19,6 +19,7 @@ from api.sub_path import root_of
 from node.access import sessions
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
+from node.access.shown_refs import ShownRefs
 from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service
@@ -112,6 +113,10 @@ class PageRequest:
     def register(self) -> Register:
         assert self.found is not None, "only for addresses of a repository"
         return self.found
+
+    @property
+    def refs(self) -> ShownRefs:
+        return ShownRefs(self.service.access.state, self.register)
 
     @property
     def name(self) -> RepositoryName:

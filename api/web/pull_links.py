@@ -12,13 +12,12 @@ from contextlib import suppress
 from urllib.parse import unquote
 
 from api.web.page_request import Page, PageRequest
-from api.web.revisions import Rev
+from api.web.revisions import Rev, ref_of
 from node.access.rules import Right
 from node.ports.errors import NodeError
 from node.protocol.model.ids import RefName
 from node.pulls.records import Summary
 from node.service.pulls.reads import tip_of
-from node.workers.revisions import resolve
 
 _BRANCH = re.compile(rb"<!--branch (\S+?)-->")
 _MERGE = re.compile(rb"<!--merge (\S+?)-->")
@@ -110,5 +109,5 @@ def _may_open(req: PageRequest) -> bool:
 
 def _branch_of(req: PageRequest, rev: Rev) -> str:
     """Returns an empty string for a tag or a commit."""
-    ref = resolve(rev.word, req.register.refs) or ""
+    ref = ref_of(req.refs, rev.word) or ""
     return ref.removeprefix(_HEADS) if ref.startswith(_HEADS) else ""

@@ -121,9 +121,7 @@ async def _rendered_notes(req: PageRequest, releases: list[Release]) -> dict[int
         for release in sorted(
             (each for each in releases if each.body), key=lambda each: len(each.body or "")
         ):
-            rev = rev_of(
-                req.register, release.target if release.draft else f"refs/tags/{release.tag}"
-            )
+            rev = rev_of(req.refs, release.target if release.draft else f"refs/tags/{release.tag}")
             result = await run_page(req, "notes", rev, text=release.body)
             if result.status == HTTPStatus.OK and len(result.html) <= left_bytes:
                 notes[release.id] = Markup(result.html.decode())

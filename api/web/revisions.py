@@ -5,6 +5,7 @@ import heapq
 import re
 from dataclasses import dataclass
 
+from node.access.shown_refs import ShownRefs
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
@@ -38,57 +39,65 @@ class Rev:
     oid: str
 
 
-def rev_of(register: Register, word: str) -> Rev:
+def rev_of(refs: ShownRefs, word: str) -> Rev:
     """Resolves a revision as git does: tries a full id, then a ref, then a short id.
     So a ref cannot shadow a full id."""
+    register = refs.register
     if FULL_ID.fullmatch(word) and len(word) == register.object_format.oid_digits:
         return Rev(word, word.lower())
     if word == "HEAD":
         return _of_ref(register, register.head)
-    name = resolve(word, register.refs)
+    name = ref_of(refs, word)
     if name and not name.startswith(HIDDEN_PREFIX):
         return Rev(word, _of_ref(register, name).oid)
     return Rev(word, word.lower() if _SHORT.fullmatch(word) else "")
 
 
-def tag_object(register: Register, rev: Rev) -> str:
+def ref_of(refs: ShownRefs, word: str) -> RefName | None:
+    """Resolves the name of a ref. A withheld one is found only by its full name."""
+    found = word if word in refs.register.refs else resolve(word, refs)
+    return RefName(found) if found else None
+
+
+def tag_object(refs: ShownRefs, rev: Rev) -> str:
     """Returns the id of the tag object if the revision is the name of an annotated tag, and
     otherwise an empty string."""
-    ref = register.refs.get(RefName(resolve(rev.word, register.refs) or ""))
+    name = ref_of(refs, rev.word)
+    ref = refs.register.refs[name] if name else None
     return ref.oid if ref and ref.peeled == rev.oid else ""
 
 
-def rev_and_path(register: Register, text: str) -> tuple[Rev, str]:
+def rev_and_path(refs: ShownRefs, text: str) -> tuple[Rev, str]:
     """Parses the revision and path from ``REV:PATH``, or from one of the forms that ``guess``
     accepts."""
     word, colon, path = text.partition(":")
-    rev = rev_of(register, word or "HEAD")
+    rev = rev_of(refs, word or "HEAD")
     if text and not (colon and rev.oid):
-        guessed_rev, guessed_path = guess(register, text)
+        guessed_rev, guessed_path = guess(refs, text)
         if guessed_rev.oid:
             return guessed_rev, guessed_path
     return rev, path.strip("/")
 
 
-def guess(register: Register, text: str) -> tuple[Rev, str]:
+def guess(refs: ShownRefs, text: str) -> tuple[Rev, str]:
     """Splits a location from another server's URL, such as ``main/src/pkt.py`` or ``tag/1.0/src``,
     into revision and path."""
-    found = qualified(register, text)
+    found = qualified(refs, text)
     if found:
         return found
-    places = [(rev_of(register, word), path) for word, path in _splits(text)]
+    places = [(rev_of(refs, word), path) for word, path in _splits(text)]
     return next((place for place in places if place[0].oid), places[0])
 
 
-def qualified(register: Register, text: str) -> tuple[Rev, str] | None:
+def qualified(refs: ShownRefs, text: str) -> tuple[Rev, str] | None:
     """Resolves an address that names the kind of revision: ``tag/1.0/…``, ``refs/heads/main/…``,
     ``commit/9f3c2a1/…``."""
     if found := re.fullmatch("commit/([0-9a-f]{7,64})(?:/(.*))?", text):
         return Rev(found[1], found[1]), (found[2] or "").strip("/")
     for prefix, namespace in _NAMESPACES.items():
         for name, path in _splits(text.removeprefix(prefix)) if text.startswith(prefix) else ():
-            if namespace + name in register.refs:
-                return _of_ref(register, namespace + name), path
+            if namespace + name in refs.register.refs:
+                return _of_ref(refs.register, namespace + name), path
     return None
 
 

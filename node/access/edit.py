@@ -46,6 +46,7 @@ from node.access.records import (
     tokens_of,
     with_fields,
 )
+from node.access.rule_patches import with_completed_rules
 from node.access.rules import Credential, Right
 from node.access.ssh_keys import Key, public_key
 from node.access.state import AccessState
@@ -337,7 +338,7 @@ def _patched(name: Name, before: Record | None, wish: object) -> Record:
     known = before and parts.excerpt(before, {**named, "tokens": labels})
     old = msgspec.to_builtins(known)
     try:
-        new = merged(old, wish)
+        new = merged(old, with_completed_rules(old, wish))
         _check_labels_are_free(name, old, new)
         after = decode(name, msgspec.json.encode(new))
     except RecursionError as error:

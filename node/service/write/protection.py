@@ -7,13 +7,14 @@ may not rewind, and statuses are read only for refs whose rules require them
 """
 
 import os
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
 from node.access.protect import (
     Inherited,
     RequiredStatus,
+    ReviewedMerge,
     has_branches,
     head_needs_review,
     inherited,
@@ -33,7 +34,7 @@ from node.ports.errors import AccessRefused
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import Oid, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import TEMPORARY_PREFIXES, RepositoryName
 from node.protocol.model.outpost_refs import conflict_ref, is_kept
 from node.protocol.model.reasons import Reason
@@ -65,6 +66,14 @@ class StatusCheck(Protocol):
         Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
 
 
+class MergeCheck(Protocol):
+    async def merges_to(
+        self, home: RepoId, commits: Collection[Oid]
+    ) -> Sequence[tuple[Oid, ReviewedMerge]]:
+        """Returns the merges whose result is one of the commits. The caller must check that the
+        base still contains it. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
+
+
 class ProtectionVerdict(NamedTuple):
     """The refs that the protection check has refused, and the state that it relied on."""
 
@@ -87,6 +96,7 @@ class Protector:
         replicas: Replicas,
         access: Access,
         statuses: StatusCheck,
+        merges: MergeCheck,
     ) -> None:
         self._open = config.access == "open"
         self._program = config.pre_receive
@@ -104,6 +114,7 @@ class Protector:
         self._replicas = replicas
         self._access = access
         self._statuses = statuses
+        self._merges = merges
 
     def grounds(self, name: RepositoryName, who: Who) -> object:
         """See ``ProtectionVerdict.grounds``."""
@@ -264,6 +275,12 @@ class Protector:
         # The time to match patterns grows with the length of the names.
         characters = "".join(update.ref for update in updates)
         found, if_rewound, contexts = await offloaded(characters, judge)
+        if found and requires_pull_requests(self._access.state, name.key):
+            barred = [update for update in updates if update.ref in found]
+            results = await self._merge_results(name, barred, quarantine)
+            if results:
+                judge = partial(judge, results=results)
+                found, if_rewound, contexts = await offloaded(characters, judge)
 
         doubtful = [update for update in updates if update.ref in if_rewound]
         for update in doubtful[:REWINDS_MAX]:
@@ -279,6 +296,27 @@ class Protector:
             gated = [each for each in updates if each.ref in contexts and each.ref not in found]
             found |= await self._by_statuses(name, gated, contexts)
         return ProtectionVerdict(found, grounds, head)
+
+    async def _merge_results(
+        self, name: RepositoryName, updates: Sequence[RefUpdate], quarantine: Quarantine
+    ) -> dict[Oid, list[ReviewedMerge]]:
+        """Finds the reviewed merges at whose results the updates would create branches."""
+        created = [
+            update.new
+            for update in updates
+            if update.old == ZERO_OID and update.ref.startswith("refs/heads/")
+        ]
+        if not created:
+            return {}
+        home = self._access.state.lists.home_id(name.key)
+        merges = await self._merges.merges_to(home, set(created[:REWINDS_MAX]))
+        refs = (await self._replicas.get(name.key)).applied_register.refs
+        results: dict[Oid, list[ReviewedMerge]] = {}
+        for commit, merge in merges:
+            tip = refs.get(merge.base)
+            if tip and await quarantine.descends(commit, tip.oid):
+                results.setdefault(commit, []).append(merge)
+        return results
 
     async def _by_statuses(
         self,
