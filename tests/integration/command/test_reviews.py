@@ -98,10 +98,83 @@ async def test_the_rule_is_followed_through_owners_names_and_default_branches(tm
             await t.ada(method, f"/repos/{path}", body)
         marks.append(await now(t))
         rows = await rows_of(t, start, name="acme/last")
+        rows = [row for row in rows if not row["version"]]
         assert [(row["finding"], row["by"]) for row in rows] == [("no-rule", "ada/browser")] * 2
         times = [row[end] for row in rows for end in ("at", "until")]
         marks, times = (list(map(datetime.fromisoformat, each)) for each in (marks, times))
         assert all(marks[at] < time < marks[at + 1] for at, time in enumerate(times))
+
+
+REPLACEMENTS = {
+    "renames": [("rename", WEB, "acme/old"), ("rename", "acme/spare", WEB)],
+    "a transfer": [("rename", WEB, "other/web"), ("rename", "acme/spare", WEB)],
+    "a deletion": [("delete", WEB), ("rename", "acme/spare", WEB)],
+    "a former name": [
+        ("rename", WEB, "acme/old"),
+        ("rename", "acme/spare", WEB),
+        ("rename", WEB, "acme/new"),
+    ],
+    "and back": [
+        ("rename", WEB, "acme/old"),
+        ("rename", "acme/spare", WEB),
+        ("rename", WEB, "acme/spare"),
+        ("rename", "acme/old", WEB),
+    ],
+    "an undeletion": [
+        ("delete", WEB),
+        ("create", WEB),
+        ("rename", WEB, "acme/new"),
+        ("undelete", WEB),
+    ],
+}
+
+
+@pytest.mark.parametrize("steps", REPLACEMENTS.values(), ids=REPLACEMENTS)
+async def test_a_time_in_which_the_name_led_elsewhere_is_unknown(tmp_path, capsys, steps):
+    async with team(tmp_path, trash_days=7) as t, terminal(t.site, capsys) as shell:
+        groups = {name: {"kind": "group"} for name in ("acme", "other")}
+        await t.site.edit({"ada": {"admin": True}, **groups})
+        await t.site.create("acme/spare", {"text": "unreviewed"}, protect={MAIN: {"approvals": 1}})
+        start = await now(t)
+        for step in steps:
+            consent = " --yes" if step[0] in ("rename", "delete") else ""
+            await shell.run(f"repo {' '.join(step)}{consent}")
+        end = await now(t)
+
+        rows = await rows_of(t, start)
+        assert [(row["finding"], row["detail"]) for row in rows] == [
+            ("unknown", "the name led to another repository")
+        ]
+        assert await findings(t, end) == []
+
+
+async def test_a_repository_that_has_left_its_name_or_was_undeleted_passes(tmp_path, capsys):
+    async with team(tmp_path, trash_days=7) as t, terminal(t.site, capsys) as shell:
+        await t.site.edit({"ada": {"admin": True}, "acme": {"kind": "group"}})
+        start = await now(t)
+        await shell.run(f"repo delete {WEB} --yes")
+        await shell.run(f"repo undelete {WEB}")
+        await shell.run(f"repo rename {WEB} acme/old --yes")
+        await shell.run(f"repo create {WEB}")
+        assert await findings(t, start, name="acme/old") == []
+        assert "unknown" in await findings(t, start)
+
+
+async def test_a_change_of_the_default_branch_is_listed_for_both_branches(tmp_path):
+    async with team(tmp_path) as t:
+        for name in "spare", "release":
+            await t.branch(name)
+        await t.write("spare", "text", "unreviewed\n")
+        await t.site.edit({WEB: {"protect": {"refs/heads/*": {"approvals": 1}}}})
+        start = await now(t)
+        for _ in range(2):
+            await t.ada("PATCH", f"/repos/{WEB}", {"head": "refs/heads/spare"})
+
+        for branch in "main", "spare", None:
+            (row,) = await rows_of(t, start, branch=branch)
+            assert (row["finding"], row["by"]) == ("unknown", "ada/browser")
+            assert row["detail"] == "the default branch was changed from main to spare"
+        assert await findings(t, start, branch="release") == []
 
 
 async def test_history_that_cannot_be_read_is_unknown_and_hides_no_other_move(
