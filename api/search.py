@@ -1,12 +1,13 @@
 """``/repos/{owner}/{repo}/search``: runs ``git grep`` in the web UI's worker pool, under that
 pool's limits."""
 
+from functools import partial
 from typing import Annotated
 
 import msgspec
 from fastapi import Query, Request, Response
 
-from api.authorization import client_of
+from api.authorization import by, client_of
 from api.disconnects import while_connected
 from api.freshness import CONSISTENCY_HEADER, DIGEST_HEADER, VERSION_HEADER
 from api.incomplete import require_complete
@@ -16,6 +17,7 @@ from api.rest.openapi import FRESHNESS_PROBLEMS, documented
 from api.rest.parameters import Fresh, Limit, Name
 from api.rest.router import RestRouter
 from api.web.contents import QUERY_LENGTH_MAX
+from api.web.guest_jobs import run_restricted
 from api.web.revisions import rev_of
 from node.access.rules import ANONYMOUS
 from node.access.shown_refs import ShownRefs
@@ -98,8 +100,9 @@ class SearchRoutes:
         target = str(folder.path), folder.copy, at.word, at.oid, path.strip("/")
         job = Search(*target, query=q, regex=regex, ignore_case=ignore_case, matches_max=limit)
         signed_in = request.state.who is not ANONYMOUS
+        run = partial(self._workers.run, client=client if signed_in else None)
         async with while_connected(request.receive):
-            result = await self._workers.run(job, client if signed_in else None)
+            result = await run_restricted(self._service.published, register, by(request), job, run)
         await contents.check(register)
         if result.unreadable:
             contents.doubt(register, result.unreadable)

@@ -232,6 +232,7 @@ class SmartHttp:
             self._config,
             self.budget,
             version=version,
+            by=by,
             read=read,
             bundle_list=bundle_list,
         )

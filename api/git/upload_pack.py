@@ -23,8 +23,10 @@ from api.git.fetch_request import (
     Objects,
     read_request,
 )
+from api.git.guest_fetch import restricted
 from api.git.pkt import FLUSH_PKT
 from api.request_log import RequestLogEntry, RequestResult
+from node.access.rules import Credential
 from node.config import Config
 from node.facade import Service
 from node.ports.errors import FetchFailed, FetchRefused, NodeError, RepositoryAbsent, TooSlow
@@ -52,6 +54,7 @@ async def upload_pack(
     config: Config,
     budget: Budget,
     version: int,
+    by: Credential,
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList,
 ) -> None:
@@ -62,7 +65,7 @@ async def upload_pack(
             config.fetch_request_bytes_max, "the fetch request", share, FETCH_LESS
         )
         answering = answer_fetch(
-            exchange, service, share, version, body=body, read=read, bundle_list=bundle_list
+            exchange, service, share, version, body=body, by=by, read=read, bundle_list=bundle_list
         )
         del body  # drop this reference, so that identical requests can share one copy
         await answering
@@ -74,6 +77,7 @@ async def answer_fetch(
     share: Share,
     version: int,
     body: bytes,
+    by: Credential,
     read: Callable[[], Awaitable[Register]],
     bundle_list: BundleList | None = None,
 ) -> None:
@@ -89,6 +93,7 @@ async def answer_fetch(
     register = await read()
     if isinstance(asked, LsRefs | Objects):
         _check_object_format(asked, register)
+    is_guest = service.access.is_guest(by, register.repository)
 
     if isinstance(asked, Nothing):
         await exchange.answer(HTTPStatus.OK, RESULT, b"")
@@ -97,6 +102,8 @@ async def answer_fetch(
         await exchange.answer(HTTPStatus.OK, RESULT, listed)
     elif isinstance(asked, LsRefs):
         service.fetches.expect_fetch(register)
+        if is_guest:
+            await service.published.advertised(register)
         heads = {}
         if asked.pull_prefixes:
             heads = await service.pulls.reader.head_refs(register, asked.pull_prefixes)
@@ -104,10 +111,20 @@ async def answer_fetch(
         pieces = await prepared(lambda each: ls_refs(each, asked, heads), access, register)
         await send_pieces(exchange, RESULT, pieces)
     else:
-        body = share.one_copy((register.repository, version, asked.same), body)
-        wanted = UploadPackRequest(body, "version=2" if version == 2 else "", asked.same)
+        objects = asked
+        if is_guest:
+            try:
+                body, objects = await restricted(
+                    service.published, register, by, body, objects, version
+                )
+            except FetchRefused as refused:
+                exchange.log_entry.record("refused", str(refused))
+                await exchange.answer(HTTPStatus.OK, RESULT, refused.answer)
+                return
+        body = share.one_copy((register.repository, version, objects.same), body)
+        wanted = UploadPackRequest(body, "version=2" if version == 2 else "", objects.same)
         answer = service.fetches.upload_pack(register, wanted, client=exchange.client)
-        await _stream(exchange, asked, answer)
+        await _stream(exchange, objects, answer)
 
 
 def _check_object_format(asked: LsRefs | Objects, register: Register) -> None:

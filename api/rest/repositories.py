@@ -265,7 +265,9 @@ class RepositoryRoutes:
         since: Since = 0,
         limit: HistoryLimit = 50,
     ) -> Response:
-        """Committed changes with their certificates, oldest first."""
+        """Committed changes with their certificates, oldest first.
+        This needs a role, even in a public repository."""
+        await self._service.access.require_role(by(request), name.key)
         register = await self._read(request, name, fresh)
         earlier = is_admin(self._service.access, request)
         local = fresh.consistency is Consistency.LOCAL

@@ -121,8 +121,9 @@ class UndoRoutes:
         until: Until = VERSION_MAX,
         limit: Limit = 100,
     ) -> Response:
-        """List ref updates, newest first.
+        """List ref updates, newest first. This needs a role, even in a public repository.
         A version is never split across pages, so a page may exceed the limit."""
+        await self._service.access.require_role(by(request), name.key)
         register = await self._service.reads.read(
             name, fresh.consistency, fresh.at_least, client=self._client(request)
         )

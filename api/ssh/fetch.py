@@ -64,9 +64,9 @@ async def _answer(
 ) -> None:
     """Callers must keep no reference to ``body``, so that its memory can be freed."""
     share.complete()
-    answering = answer_fetch(
-        exchange, call.ssh_context.service, share, version, body, partial(call.read, exchange)
-    )
+    service = call.ssh_context.service
+    read = partial(call.read, exchange)
+    answering = answer_fetch(exchange, service, share, version, body, call.by, read)
     del body  # identical requests share one copy of the body, so do not keep this copy alive
     await answering
     if exchange.log_entry.result:

@@ -13,6 +13,7 @@ from contextlib import aclosing
 from api.git.budget import Share
 from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest, Objects
+from api.git.guest_fetch import restricted
 from api.git.pkt import FLUSH_PKT, PktParser, Special, pkt
 from api.git.upload_pack import parse_request
 from api.ssh.call import Call
@@ -126,11 +127,15 @@ class _Negotiation:
         assert isinstance(asked, Objects), "it begins with a want"
         await self._call.check()
         ssh_context.rate_limiter.count(self._exchange.client)
+        service = ssh_context.service
+        by = self._call.by
+        if service.access.is_guest(by, self._register.repository):
+            body, asked = await restricted(service.published, self._register, by, body, asked, 0)
 
         parser = PktParser(ssh_context.config.fetch_request_bytes_max)
         before = list[bytes]()
         lines = list[bytes]()
-        answer = ssh_context.service.fetches.upload_pack(
+        answer = service.fetches.upload_pack(
             self._register, UploadPackRequest(body, "", asked.same), client=self._exchange.client
         )
         async with aclosing(answer):  # type: ignore[type-var]

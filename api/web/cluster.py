@@ -145,14 +145,14 @@ async def _activity(req: PageRequest) -> tuple[Activity | None, str]:
     Permissions are rechecked, as they may change while the journal is read."""
     try:
         found = await req.service.overview.activity(
-            lambda repository: req.may(Right.READ, repository),
+            req.has_role,
             SHOWN,
             earlier=req.may(Right.ADMIN, CLUSTER),
         )
     except NodeError as error:
         return None, str(error)
     return replace(
-        found, pushes=[push for push in found.pushes if req.may(Right.READ, push.repository)]
+        found, pushes=[push for push in found.pushes if req.has_role(push.repository)]
     ), ""
 
 

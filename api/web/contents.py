@@ -10,6 +10,7 @@ from starlette.responses import RedirectResponse, Response
 from api.disconnects import while_connected
 from api.site import base_url
 from api.web import pull_links
+from api.web.guest_jobs import run_restricted
 from api.web.page_request import NotFound, Page, PageRequest
 from api.web.revisions import (
     Rev,
@@ -175,7 +176,13 @@ async def run_job(
     job = job_of(str(folder.path), folder.copy, rev.word, rev.oid, path)
     client = req.client if req.signed_in else None
     async with while_connected(req.request.receive):
-        result = await req.workers.run(job, client, req.spent, on_slow)
+        result = await run_restricted(
+            req.service.published,
+            register,
+            req.by,
+            job,
+            lambda allowed: req.workers.run(allowed, client, req.spent, on_slow),
+        )
     await contents.check(register)
     if result.unreadable:
         contents.doubt(register, result.unreadable)

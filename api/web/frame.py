@@ -84,6 +84,7 @@ async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
         address=static.address,
         expiring=_expiring_token(req),
         alone_s=req.service.contents.alone_s if req.old else 0,
+        has_pushes=req.found is not None and req.has_role(req.found.repository),
         has_settings=req.found is not None and req.may(Right.ADMIN, req.found.repository),
     )
     before, _, after = frame.rpartition(b"<!-- middle -->")

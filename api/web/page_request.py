@@ -23,6 +23,7 @@ from node.access.shown_refs import ShownRefs
 from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service
+from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.workers.html.formatting import environment
@@ -236,6 +237,11 @@ class PageRequest:
         """Use this check only to hide links and list entries.
         The authorizer and the service enforce permissions."""
         return right_of(self.service.access.state, self.who, on) >= right
+
+    def has_role(self, repository: RepoId) -> bool:
+        """Like ``may``, but does not count a repository's visibility."""
+        is_guest = self.service.access.is_guest(self.by, repository)
+        return self.may(Right.READ, repository) and not is_guest
 
     def query(self, name: str) -> str:
         return self.request.query_params.get(name, "")

@@ -28,6 +28,7 @@ REFS_SHOWN = 100
 async def of_repository(req: PageRequest) -> Page:
     """Lists a repository's pushes. The query parameter ``until`` is the newest version to show."""
     register = req.register
+    await req.service.access.require_role(req.by, register.repository)
     admin = req.may(Right.ADMIN, CLUSTER)
     newest = register.position.version
     floor = 0 if admin else register.deleted_at_version
@@ -102,9 +103,9 @@ def _base(req: PageRequest) -> Base | None:
 
 async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool) -> dict[str, Any]:
     """Loads the push's refs and signatures from history.
-    As in REST, they require read access, even for the push's sender."""
+    As in REST, they require a role, even for the push's sender."""
     found: dict[str, Any] = {"links": None, "push": None, "flaw": None}
-    if record.repository == ACCESS_REPOSITORY.key or not req.may(Right.READ, record.repository):
+    if record.repository == ACCESS_REPOSITORY.key or not req.has_role(record.repository):
         return found
     name = RepositoryName.parse(record.repository)
     found["links"] = await _links(req, name)
@@ -115,7 +116,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
                 if request.txn == record.txn:
                     found["push"] = Push.of(record.repository, entry.change, request, REFS_SHOWN)
                     found["flaw"] = await req.service.overview.flaw(entry)
-    if not req.may(Right.READ, record.repository):  # access was revoked in the meantime
+    if not req.has_role(record.repository):  # access was revoked in the meantime
         raise NotFound
     return found
 

@@ -90,11 +90,10 @@ def fork(
     name: RepoName,
     output: Output,
 ) -> None:
-    """Copy a repository within the cluster, with its large files. The copy uses no extra disk
-    space.
+    """Copy a repository's refs within the cluster, with their history and large files.
 
-    The copy is private, and has no grants, tokens, keys, locks or hooks. If the command is
-    interrupted, run it again."""
+    The copy is private. It has no pull requests, releases, grants, tokens, keys, locks or hooks.
+    If the command is interrupted, run it again."""
     asked = {"repo_id": str(repository_name(name)), "from": str(repository_name(parent))}
     answer = write(
         url,

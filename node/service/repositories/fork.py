@@ -83,6 +83,7 @@ class Forked:
 
     outcome: Outcome
     parent: Register
+    """The parent, with only the packs and large files that a fork gets."""
     copied_bytes: int = 0
     """The size of the packs that could not be linked, summed over all nodes."""
 
@@ -173,31 +174,31 @@ class Forks:
                 name, by=by, head=parent.head, key=key, parent=parent
             )
             if created.kind in (OutcomeKind.ABORTED, OutcomeKind.UNKNOWN):
-                return Forked(created, parent)
+                return Forked(created, inherited)
             name = self._catalog.lists.resolve(name)
             if (
                 created.kind is OutcomeKind.REJECTED
                 and not (await self.replicas.get(name.key)).votes
             ):
                 # It cannot be a fork of this parent, or this node would be one of its voters.
-                return Forked(created, parent)
+                return Forked(created, inherited)
             for _ in range(TRIES):
                 fork, finished = await self._unfinished(name, parent)
                 # A retry with the same Idempotency-Key gets the original outcome; other requests
                 # are rejected.
                 if finished:
-                    return Forked(created, parent)
+                    return Forked(created, inherited)
                 if fork is None:
                     reason = "it exists, and was changed by others before the fork was complete"
                     taken = created.with_reason(reason, OutcomeKind.REJECTED)
                     return Forked(
-                        taken if created.kind is OutcomeKind.COMMITTED else created, parent
+                        taken if created.kind is OutcomeKind.COMMITTED else created, inherited
                     )
                 filling = _Filling(self._env, self, inherited, fork, admit)
                 try:
                     filled = await filling.run() or created
                     return Forked(
-                        with_notes(filled, notes_of(created)), parent, filling.copied_bytes
+                        with_notes(filled, notes_of(created)), inherited, filling.copied_bytes
                     )
                 except _NotCommitted as error:
                     failed = error.outcome
@@ -206,7 +207,7 @@ class Forks:
                 parent, inherited = await self._read_parent(source)
         reason = f"{failed.reason}; {name} exists but is unfinished: repeat the request to resume"
         kind = OutcomeKind.ABORTED if failed.kind is OutcomeKind.REJECTED else failed.kind
-        return Forked(replace(failed, kind=kind, reason=reason), parent)
+        return Forked(replace(failed, kind=kind, reason=reason), inherited)
 
     async def _read_parent(self, source: RepositoryName) -> tuple[Register, Register]:
         """Returns the parent, and the parent with only the packs and large files that a fork gets.
@@ -356,7 +357,8 @@ class _Filling:
         parent = await self._forks.replicas.get(self._parent.repository)
         await parent.write_out()
         unlinked = await replica.packs.link(packs, parent.repository)
-        copied(sum(map(size_of, unlinked)))
+        new = {pack for pack in packs if pack.name not in parent.register.packs}
+        copied(sum(map(size_of, new.union(unlinked))))
         problem = await replica.packs.stage(unlinked, (), source=parent.repository)
         problem = problem or await self._forks.distributor.on_peers(
             replica.register, packs, lambda _: None, parent=self._parent.repository, copied=copied

@@ -16,7 +16,7 @@ from node.access.state import AccessState
 from node.access.tokens import sha256_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import NodeId
-from node.service.access.authorizer import EVERYBODY
+from node.service.access.authorizer import EVERYBODY, Access
 
 NOW = datetime(2027, 6, 1, tzinfo=UTC)
 
@@ -76,6 +76,9 @@ class FakeAccess:
 
     def allows(self, credential: Credential, right: Right, on: Name) -> bool:
         return self.judge(credential, right, on).answer is Ruling.ALLOWED
+
+    is_guest = Access.is_guest
+    require_role = Access.require_role
 
     async def require(self, credential: Credential, right: Right, on: Name = CLUSTER) -> Who:
         decision = await self.decide(credential, right, on)

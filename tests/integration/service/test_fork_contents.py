@@ -1,0 +1,119 @@
+"""A fork holds only what its own refs reach or have reached."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+
+from node.maintenance.housekeeping import pack_scheduler
+from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.model.names import RepositoryName
+from node.service.repositories.fork import Forks
+from node.storage.git.packs import repacker
+from tests.support.github import WEB, file
+from tests.support.in_process.git_node import git
+from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.pulls import team
+from tests.support.secrets_by_id import release, store
+from tests.support.values.lfs import file_of, pointer
+from tests.support.waiting import until
+
+PARENT = RepositoryName.parse(WEB)
+FORK = RepositoryName.parse("ada/fork")
+KEPT_FILES = {file_of(b"in the code").sha256, file_of(b"without a pointer").sha256}
+
+
+@pytest.fixture(autouse=True)
+def _hurry(monkeypatch):
+    monkeypatch.setattr(pack_scheduler, "TICK_S", 0.02)
+    monkeypatch.setattr(repacker, "NICE", 0)
+
+
+@asynccontextmanager
+async def parent_with_secrets(folder, nodes=(A,)):
+    async with team(folder, nodes, replaced_packs_keep_s=0.05) as them:
+        await store(them.site, b"in the code")
+        await store(them.site, b"without a pointer")
+        await them.propose("topic", content=pointer(b"in the code").decode(), body="secret remark")
+        await them.propose("closed", content="secret proposal")
+        await them.bob("DELETE", "git/refs/heads/closed")
+        await release(them.ada, "v2", b"unreleased", draft=True)
+        yield them
+
+
+async def fork(here):
+    forked = await here.service.forks.fork(PARENT, FORK, by=OPERATOR, key=None)
+    assert forked.outcome.kind is OutcomeKind.COMMITTED, forked.outcome
+
+
+async def old_fork(here, monkeypatch):
+    """Forks as release 0.9.0 did."""
+
+    async def everything(self, parent):
+        return parent
+
+    with monkeypatch.context() as patched:
+        patched.setattr(Forks, "_without_surplus", everything)
+        await fork(here)
+
+
+async def objects_of(here, node=A):
+    await here.cluster.read(node, FORK)
+    await (await here.cluster[node].replica(FORK)).write_out()
+    folder = here.cluster[node].store.path(str(FORK))
+    return git("cat-file", "--batch-all-objects", "--batch", cwd=folder)
+
+
+async def collected(here, name):
+    replica = await here.cluster[A].replica(name)
+    await until(lambda: replica.register.marked and not replica.register.marked_packs, 60, 0.02)
+    folder = here.cluster[A].store.path(str(name)) / "objects" / "pack"
+    await until(lambda: len(list(folder.glob("*.pack"))) == len(replica.register.packs), 60, 0.02)
+
+
+@pytest.mark.parametrize("in_one_pack", [False, True])
+async def test_a_new_fork_has_no_record_on_any_node(tmp_path, in_one_pack):
+    async with parent_with_secrets(tmp_path, (A, B, C)) as them:
+        here = them.site
+        if in_one_pack:
+            await here.service.writes.start_gc(PARENT, by=OPERATOR, now=False)
+            await collected(here, PARENT)
+        await fork(here)
+        for node in (A, B, C):
+            assert b"secret" not in await objects_of(here, node)
+            git("fsck", "--strict", cwd=here.cluster[node].store.path(str(FORK)))
+        parent = await here.cluster.read(A, PARENT)
+        register = await here.cluster.read(A, FORK)
+        assert set(register.files) == KEPT_FILES
+        assert sorted(register.refs) == ["refs/heads/main", "refs/heads/topic"]
+        assert set(register.packs).isdisjoint(parent.packs) is in_one_pack
+
+
+async def test_a_node_cleans_an_old_fork_when_it_starts_and_keeps_its_reflog(tmp_path, monkeypatch):
+    async with parent_with_secrets(tmp_path) as them:
+        here = them.site
+        await old_fork(here, monkeypatch)
+        api = f"/api/v3/repos/{FORK}"
+        await them.ada("PUT", f"{api}/contents/own", file("own deleted work", branch="topic"))
+        await them.ada("DELETE", f"{api}/git/refs/heads/topic")
+        assert b"secret remark" in await objects_of(here)
+
+        await here.restart(A)
+        await collected(here, FORK)
+        objects = await objects_of(here)
+        assert b"secret" not in objects
+        assert b"own deleted work" in objects
+        assert set((await here.cluster.read(A, FORK)).files) == KEPT_FILES
+
+
+async def test_an_asset_that_an_earlier_collection_has_kept_is_dropped_too(tmp_path, monkeypatch):
+    async with parent_with_secrets(tmp_path) as them:
+        here = them.site
+        await old_fork(here, monkeypatch)
+        await here.service.writes.start_gc(FORK, by=OPERATOR, now=False)
+        await collected(here, FORK)
+        assert file_of(b"unreleased").sha256 in (await here.cluster.read(A, FORK)).files
+
+        await here.restart(A)
+        replica = await here.cluster[A].replica(FORK)
+        await until(lambda: replica.register.dropped, 60, 0.02)
+        assert set(replica.register.files) == KEPT_FILES
