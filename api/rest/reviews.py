@@ -103,7 +103,7 @@ def shown_row(row: report.Row) -> ReviewRow:
         new=None if row.new == ZERO_OID else row.new,
         by=row.by or None,
         request=pull.number if pull else None,
-        title=pull.title if pull else None,
+        title=((evidence and evidence.title) or pull.title) if pull else None,
         author=pull.author if pull else None,
         pushers=list(pull.pushers if pull else ()),
         approvers=list(evidence.approvers if evidence else ()),

@@ -1,12 +1,18 @@
 """Shows the pull requests that wait for the viewer, and the viewer's own, in all repositories."""
 
+from contextlib import suppress
+from dataclasses import replace
 from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
+from api.web.pulls.listing import UNCHECKED, approval_state
 from node.access.rules import SELF, Right
+from node.ports.errors import NodeError
+from node.protocol.model.names import RepositoryName
 from node.protocol.queries import PULLS_MAX, OpenPull
 from node.pulls import people
 from node.pulls.waiting import Item, Reason
+from node.service.read.reads import Consistency
 from node.workers.links import Links
 
 _REASONS = {
@@ -29,6 +35,8 @@ async def show(req: PageRequest) -> Page:
     found = await req.service.pulls.inbox.search(
         req.who, author=login, reviewer=login, client=req.client
     )
+    to_review = [await _row(req, item) for item in found.to_review]
+    authored = [await _row(req, item) for item in found.authored]
     # The credential may have been revoked while the nodes were answering.
     await req.service.access.require(req.by, Right.FETCH, SELF)
     return req.page(
@@ -36,22 +44,21 @@ async def show(req: PageRequest) -> Page:
         "Pull requests",
         tab="inbox",
         found=found,
-        to_review=[_row(req, item) for item in found.to_review],
-        authored=[_row(req, item) for item in found.authored],
+        to_review=to_review,
+        authored=authored,
         shown_max=PULLS_MAX,
     )
 
 
-def _row(req: PageRequest, item: Item) -> Row:
+async def _row(req: PageRequest, item: Item) -> Row:
     state = req.service.access.state
     name = state.lists.name_of(item.repository)
-    note, tone = (_REASONS[item.reason], "") if item.reason else _review_of(req, item)
+    note, tone = (_REASONS[item.reason], "") if item.reason else await _review_of(req, item)
     author = people.present(state, item.pull.author)
     return Row(item.pull, Links(name, root=req.root), author, note, tone)
 
 
-def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
-    """Says what reviewers have done. Only the request's own page can tell whether that suffices."""
+async def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
     state = req.service.access.state
     pull = item.pull
     if not all(verdict.approves for verdict in pull.verdicts):
@@ -64,11 +71,18 @@ def _review_of(req: PageRequest, item: Item) -> tuple[str, str]:
         return f"Waiting for {', '.join(names)}", ""
     if not pull.verdicts:
         return "No review yet", ""
-    valid = [
-        each for each in pull.verdicts if people.may_write(state, each.author, item.repository)
-    ]
-    if not valid:
-        return "Approval does not count", "warn"
-    if any(verdict.head == pull.head_oid for verdict in valid):
-        return "Approved", "good"
-    return "Changed since its approval", ""
+    tone, note = await _judged(req, item)
+    return note, tone
+
+
+async def _judged(req: PageRequest, item: Item) -> tuple[str, str]:
+    """Only a node with a current copy of the repository can tell whether an approval counts."""
+    pulls = req.service.pulls
+    if pulls.inbox.local.has(item.repository):
+        with suppress(NodeError):
+            name = RepositoryName.parse(item.repository)
+            register = await req.service.reads.read(name, Consistency.LOCAL)
+            pull = (await pulls.reader.get(register, item.pull.number)).pull
+            if (pull.updated_ms, pull.head_oid) == (item.pull.updated_ms, item.pull.head_oid):
+                return await approval_state(replace(req, found=register), pull)
+    return UNCHECKED

@@ -184,9 +184,10 @@ def _mergeability(judgment: Judgment | None) -> Json:
     if judgment is None:
         return {"mergeable": None, "mergeable_state": "unknown"}
     unmet = judgment.unmet
+    state = "clean" if judgment.is_passing else "unstable"
     return {
         "mergeable": not any(each.lack in _WITHOUT_RESULT for each in unmet),
-        "mergeable_state": _MERGEABLE_STATES.get(unmet[0].lack, "blocked") if unmet else "clean",
+        "mergeable_state": _MERGEABLE_STATES.get(unmet[0].lack, "blocked") if unmet else state,
         "unmet_requirements": [
             {"kind": each.lack.value, "message": f"{each.reason}."} for each in unmet
         ],

@@ -57,8 +57,7 @@ class RequestHistory:
         first: dict[int, tuple[str, str, bool]] = {}
         async for change in past.changes(self.end, version):
             for request in change.requests:
-                if request.note:
-                    note = notes.decode(request.note)
+                if note := notes.of(request):
                     base = note.former_base[0] if note.former_base else note.base
                     first.setdefault(note.number, (note.head, base, note.was_open))
         present = {each.number: (each.head, each.base, True) for each in opened}
@@ -98,8 +97,7 @@ class RequestHistory:
 
     def _acts(self, request: Request) -> Iterator[tuple[int, int, Act, Note | Pushed]]:
         """Yields each act with its request's number, and its place among that request's acts."""
-        if request.note:
-            note = notes.decode(request.note)
+        if note := notes.of(request):
             self._set(note.number, note.head, note.base, is_open=note.state == "open")
             for index, act in enumerate(note.acts, start=1):
                 yield note.number, index, act, note

@@ -134,6 +134,8 @@ class Push(NamedTuple):
     updates: tuple[RefUpdate, ...]
     receipt: Receipt | None = None
     """The receipt that the push writes, if any."""
+    note: str = ""
+    """See ``Request.note``."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -38,6 +38,11 @@ class Assessment(Struct, frozen=True):
     obstacle: str = ""
     equal: tuple[Diff, ...] = ()
     """The given diffs that yield exactly ``tree`` if they are applied to the base."""
+    displaced: tuple[Diff, ...] = ()
+    """Those of ``equal`` that do not list every path that the merge changes."""
+    outgrown: tuple[Diff, ...] = ()
+    """Those of ``equal`` whose reviewers could not read all that is in the commits that land. Those
+    are the head's commits, unless an ``Order`` makes others."""
     gone: tuple[Diff, ...] = ()
     """The given diffs whose commits garbage collection has removed."""
 

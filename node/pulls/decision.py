@@ -16,7 +16,7 @@ def review_decision(
     if any(each.verdict == "changes_requested" for each in standing_verdicts(access, pull)):
         return "changes_requested"
     if judged is None:
-        return "approved" if pull.evidence and pull.evidence.approvers else None
+        return "approved" if pull.evidence and pull.evidence.is_approved else None
     case, judgment = judged
     if judgment.is_exempt or any(each.lack is Lack.APPROVALS for each in judgment.unmet):
         return "review_required"

@@ -36,8 +36,10 @@ class Edited:
     def change(self, **fields: object) -> None:
         self.pull = replace(self.pull, **fields)
 
-    def new_id(self) -> int:
-        if self.pull.last_id + 1 >= IDS_PER_REQUEST:
+    def new_id(self, *, is_exempt: bool = False) -> int:
+        """The last IDs are kept for dismissals, which are exempt."""
+        reserved = 0 if is_exempt else REVIEWS_MAX
+        if self.pull.last_id + 1 >= IDS_PER_REQUEST - reserved:
             raise EditRefused("this request has used all of its IDs: open a new one")
         self.change(last_id=self.pull.last_id + 1)
         return self.pull.number * IDS_PER_REQUEST + self.pull.last_id

@@ -4,6 +4,8 @@ webhooks are sent.
 History is kept for good, so a note has no text that somebody may want to remove. It names reviews
 and comments by their IDs, and an event takes their texts from the present record. Earlier records
 are never needed, so garbage collection cannot lose an event.
+
+A push from an outpost has another kind of note, which names all who cannot approve its commits.
 """
 
 from collections.abc import Iterator, Sequence
@@ -13,9 +15,13 @@ import msgspec
 from msgspec import Struct
 
 from node.access.hook_events import RequestEventName
+from node.protocol.model.change import Request
 from node.protocol.model.ids import Oid
 from node.pulls.edits import Edited
 from node.pulls.records import Comment, Pull, State
+
+ACTORS_MAX = 60
+"""So many names of the greatest length fit into a note."""
 
 Action = Literal[
     "opened",
@@ -68,11 +74,35 @@ class Note(Struct, frozen=True, omit_defaults=True):
         return "closed" in actions or self.state == "open"
 
 
+class _Combined(Struct, frozen=True):
+    """The note of several pushes that an outpost has sent home as one."""
+
+    actors: Sequence[str]
+
+
 _DECODER = msgspec.json.Decoder(Note)
+_COMBINED = '{"actors":'
 
 
-def decode(text: str) -> Note:
-    return _DECODER.decode(text)
+def of(request: Request) -> Note | None:
+    """Returns what the write has done to a pull request, if it has done anything."""
+    if not request.note or request.note.startswith(_COMBINED):
+        return None
+    return _DECODER.decode(request.note)
+
+
+def actors_of(request: Request) -> Sequence[str]:
+    """Returns the credentials whose pushes this write has."""
+    if request.note and request.note.startswith(_COMBINED):
+        return msgspec.json.decode(request.note, type=_Combined).actors
+    return [request.actor]
+
+
+def combining(actors: Sequence[str]) -> str:
+    """Returns the note for a write that has the pushes of these credentials."""
+    if len(actors) < 2:
+        return ""
+    return msgspec.json.encode(_Combined(actors[:ACTORS_MAX])).decode()
 
 
 def encode(before: Pull | None, edited: Edited, removed: Sequence[Comment]) -> str:

@@ -1,13 +1,23 @@
 """Who may do what in a pull request. People are compared by their accounts' present names."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping, Sequence
+from typing import NamedTuple
 
 from node.access.actors import Actor
-from node.access.protect import lists_client
+from node.access.protect import Rule, lists_client
+from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, Right, Who, client_of, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import RepoId
-from node.pulls.records import Pull
+from node.pulls.records import Pull, branch_ref
+
+
+class Makers(NamedTuple):
+    """Who has made a repository's token, key or CI job, and may therefore know its secret."""
+
+    accounts: tuple[str, ...]
+    is_complete: bool
+    """If not, any admin of the repository may have made it."""
 
 
 def login_of(who: Who) -> str:
@@ -65,12 +75,40 @@ def _as_client(access: AccessState, login: str) -> Who | None:
     return Who(account, Right.ADMIN, account) if user and not user.disabled else None
 
 
-def disqualification(access: AccessState, pull: Pull, login: str, repository: RepoId) -> str:
-    """Returns why this person cannot be the request's second person, or an empty string."""
+def disqualification(
+    access: AccessState, pull: Pull, login: str, repository: RepoId, makers: Mapping[str, Makers]
+) -> str:
+    """Returns why this person cannot be the request's second person, or an empty string.
+    ``makers`` has the repository's credentials that are among the pushers."""
     if is_among(access, login, [pull.author]):
         return "is the request's author"
+    for credential, made_by in makers.items():
+        what = (
+            f"the credential {credential}, which has pushed to {pull.head}; a bot that pushes to "
+            "people's branches needs an account"
+        )
+        if is_among(access, login, made_by.accounts):
+            return f"has made {what}"
+        if not made_by.is_complete and right_now(access, login, repository) >= Right.ADMIN:
+            return f"is an admin, and may have made {what}"
     if is_among(access, login, pull.pushers):
         return f"has pushed to {pull.head}, or has added commits by changing the base"
     if not may_write(access, login, repository):
         return "is not an account that may write to the repository"
+    return ""
+
+
+def limit_on(
+    access: AccessState, who: Who, repository: RepoId, base: str, rules: Sequence[Rule]
+) -> str:
+    """Returns why this credential may do less to a branch than its account, or an empty string.
+    Such a credential cannot speak for the account there."""
+    if who.refs and not lookup(dict.fromkeys(who.refs, "yes"))(branch_ref(base)):
+        return f"is limited to {' '.join(who.refs)[:200]}"
+    has = right_of(access, who, repository)
+    for rule in rules:
+        for names in (rule.protection.push, rule.protection.approvers):
+            is_listed = lists_client(access, who, has, names)
+            if not is_listed and is_approver(access, who.holder, repository, names):
+                return f"allows only {who.may}"
     return ""

@@ -139,7 +139,7 @@ class CountedStatus(_Record, frozen=True):
 
 
 class Evidence(_Record, frozen=True):
-    """What was true when the base branch moved. It is written with that move, and never edited."""
+    """What was true when the base branch moved. It is written with that move, and stays."""
 
     merged_by: str
     """The credential, as in the repository's history."""
@@ -154,6 +154,12 @@ class Evidence(_Record, frozen=True):
     """The highest number that a rule demanded, or ``None`` if no rule demanded a request."""
     exempt: bool = False
     """Whether the approvals fell short, and a rule's ``skip_review`` allowed that."""
+    title: str = ""
+    """The title at the merge. It is copied here when the request gets another, from level 9 on."""
+
+    @property
+    def is_approved(self) -> bool:
+        return bool(self.approvers) and not self.exempt
 
 
 class Pull(_Record, frozen=True):
@@ -173,6 +179,7 @@ class Pull(_Record, frozen=True):
     draft: bool = False
     closed_ms: int = 0
     pushers: tuple[str, ...] = ()
+    """Who has brought commits into the request. With a repository's credential comes its maker."""
     pushed_oid: Oid | None = None
     """The tip up to which ``pushers`` is complete. Later pushes are in the repository's history."""
     updaters: tuple[str, ...] = ()

@@ -1,18 +1,21 @@
 """Lists what keeps a pull request from being merged. Every answer and the merge itself use this.
 
-An approval counts if the diff that its author has seen, applied to the base's present tip, gives
-exactly the tree that will land. So it survives other merges and a clean rebase, and nothing that
-changes the result. Rights are those of now.
+An approval counts if its author could read all that will land, and has brought none of it into the
+request. So it survives other merges and a clean rebase, and nothing that changes the result. Rights
+are those of now.
+
+A guest may read neither a repository's rules nor its pushes. A judgment for a guest has the same
+outcome, and gives no reason that would reveal those.
 """
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from typing import NamedTuple
 
 from node.access.protect import Rule, lists_client
 from node.access.records import EVERY_WRITER
-from node.access.rules import Who, right_of
+from node.access.rules import Right, Who, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
@@ -58,6 +61,12 @@ class Case:
     """The rules that cover the base branch."""
     lacking_statuses: str
     """Why the head fails the statuses that the rules require of this client."""
+    is_passing: bool
+    """Whether all of the head's statuses are successes, including those that no rule requires."""
+    makers: Mapping[str, people.Makers]
+    """Who has made each of the repository's credentials that are among the pushers."""
+    is_squash: bool
+    """Whether only the result lands, and none of the request's commits."""
 
 
 class Judgment(NamedTuple):
@@ -68,6 +77,8 @@ class Judgment(NamedTuple):
     """Why an approval does not count, by the review's ID."""
     is_exempt: bool = False
     """Whether approvals are missing that this client may do without."""
+    is_passing: bool = True
+    """As in ``Case``. A status that no rule requires does not block the merge."""
 
 
 def judge(access: AccessState, who: Who, case: Case) -> Judgment:
@@ -83,14 +94,17 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
     verdicts = standing_verdicts(access, pull)
     unmet += [_veto(access, case, each) for each in verdicts if each.verdict == "changes_requested"]
 
+    has = right_of(access, who, case.repository)
+    is_guest = has < Right.READ
     approvals = [each for each in verdicts if each.verdict == "approved"]
     ignored = {each.id: why for each in approvals if (why := _flaw(access, case, each))}
+    if is_guest:
+        ignored = dict.fromkeys(ignored, "sign in to see why")
     approvers = tuple(
         people.present(access, each.author) for each in approvals if each.id not in ignored
     )
 
     is_exempt = False
-    has = right_of(access, who, case.repository)
     for rule in case.rules:
         is_bypassed = lists_client(access, who, has, rule.protection.bypass)
         is_behind = case.base not in case.assessment.forks
@@ -98,21 +112,32 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
             if rule.protection.statuses and is_behind and not is_bypassed:
                 unmet.append(Unmet(Lack.BEHIND, only_fast_forward(pull)))
             continue
-        missing = _missing_approvals(access, case, rule, approvers)
+        missing = _missing_approvals(access, case, rule, approvers, is_guest=is_guest)
         if rule.protection.approvals and not missing:
             missing = _missing_author(access, who, pull, approvers)
         if missing:
             if lists_client(access, who, has, rule.protection.skip_review):
                 is_exempt = True
             else:
-                reason = "; ".join([missing, *ignored.values()])
+                reason = missing if is_guest else "; ".join([missing, *ignored.values()])
                 unmet.append(Unmet(Lack.APPROVALS, reason, missing))
         if rule.protection.strict and is_behind and not is_bypassed:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
             unmet.append(Unmet(Lack.BEHIND, reason))
     if case.lacking_statuses:
-        unmet.append(Unmet(Lack.STATUSES, case.lacking_statuses))
-    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt)
+        which = "" if is_guest else f": {case.lacking_statuses}"
+        unmet.append(Unmet(Lack.STATUSES, f"The head lacks required statuses{which}"))
+    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, case.is_passing)
+
+
+def needs_squash(access: AccessState, who: Who, case: Case) -> bool:
+    """Whether the approvals suffice for a squash, but not for a method that lands the commits."""
+
+    def is_approved(*, is_squash: bool) -> bool:
+        judgment = judge(access, who, replace(case, is_squash=is_squash))
+        return all(each.lack is not Lack.APPROVALS for each in judgment.unmet)
+
+    return is_approved(is_squash=True) and not is_approved(is_squash=False)
 
 
 def only_fast_forward(pull: Pull) -> str:
@@ -138,16 +163,6 @@ def approved_diffs(access: AccessState, pull: Pull) -> list[Diff]:
     """Returns the diffs that the assessment must apply to the base."""
     approvals = (each for each in standing_verdicts(access, pull) if each.verdict == "approved")
     return list(dict.fromkeys(Diff(each.fork, each.head) for each in approvals if each.fork))
-
-
-def unlisted(access: AccessState, case: Case, approver: str) -> str:
-    """Returns why a valid approval satisfies no rule that wants one, or an empty string."""
-    lists = [rule.protection.approvers for rule in case.rules if rule.protection.approvals]
-    if not lists or any(
-        people.is_approver(access, approver, case.repository, listed) for listed in lists
-    ):
-        return ""
-    return f"the rule does not list {approver} among the approvers"
 
 
 def _obstacle(case: Case) -> Unmet | None:
@@ -187,8 +202,10 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
     pull = case.pull
     name = people.present(access, approval.author)
     seen = Diff(approval.fork, approval.head)
-    if why := people.disqualification(access, pull, approval.author, case.repository):
+    if why := people.disqualification(access, pull, name, case.repository, case.makers):
         return f"{name} {why}"
+    if not _is_listed(access, case, name):
+        return f"the rule does not list {name} among the approvers"
     if pull.pushed_oid != case.head:
         author = people.present(access, pull.author)
         if people.may_write(access, author, case.repository):
@@ -200,6 +217,17 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
         return f"{name} has approved a merge into {approval.base}, and must review again"
     if seen in case.assessment.gone:
         return f"the commit that {name} has approved is gone, so {name} must review again"
+    if seen in case.assessment.displaced:
+        update = "" if case.base in case.assessment.forks else "update the branch, and "
+        return (
+            f"{pull.base} has moved a file, so the merge changes a path that {name} has not seen; "
+            f"{update}ask for a new review"
+        )
+    if seen in case.assessment.outgrown and not case.is_squash:
+        return (
+            f"the commits have files that were not there when {name} approved "
+            f"{approval.head[:12]}; squash the request, or ask for a new review"
+        )
     if seen in case.assessment.equal:
         return ""
     if approval.head == case.head and len(case.assessment.forks) > 1:
@@ -210,8 +238,16 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
     return f"the result has changed since {name} approved {approval.head[:12]}"
 
 
+def _is_listed(access: AccessState, case: Case, approver: str) -> bool:
+    """Whether a rule that wants approvals accepts this approver, or there is no such rule."""
+    lists = [rule.protection.approvers for rule in case.rules if rule.protection.approvals]
+    return not lists or any(
+        people.is_approver(access, approver, case.repository, listed) for listed in lists
+    )
+
+
 def _missing_approvals(
-    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str]
+    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str], *, is_guest: bool
 ) -> str:
     """Renovate recognizes this refusal by the words "approving review"."""
     wanted = rule.protection.approvals or 0
@@ -222,6 +258,8 @@ def _missing_approvals(
     if len(counted) >= wanted:
         return ""
     reviews = "1 approving review is" if wanted == 1 else f"{wanted} approving reviews are"
+    if is_guest:
+        return f"At least {reviews} required, and the request has {len(counted)}"
     whose = "" if listed == EVERY_WRITER else f" from {' or '.join(listed) or 'nobody'}"
     by_owner = f" by the rules of {rule.owner}" if rule.owner else ""
     return f"At least {reviews} required{whose}{by_owner}, and the request has {len(counted)}"

@@ -118,7 +118,7 @@ async def _merge_state(work: Work, source: Json) -> str:
     merge and prints the refusal."""
     state: str = (await _judged(work, source))["mergeable_state"].upper()
     is_gh = work.req.request.headers.get("user-agent", "").startswith("GitHub CLI")
-    if state != "CLEAN" and is_gh and _is_of_gh_merge(work.query):
+    if state not in ("CLEAN", "UNSTABLE") and is_gh and _is_of_gh_merge(work.query):
         return "UNKNOWN"
     return state
 

@@ -44,7 +44,7 @@ ROUTES: tuple[tuple[str, str, Needs, Callable[[ApiRequest], Awaitable[Response]]
     ("POST", _PULL + "/reviews", _COMMENT, reviews.create),
     ("GET", _REVIEW, FETCH, reviews.show),
     ("PUT", _REVIEW, _COMMENT, reviews.update),
-    ("PUT", _REVIEW + "/dismissals", ADMIN, reviews.dismiss),
+    ("PUT", _REVIEW + "/dismissals", _COMMENT, reviews.dismiss),
     ("GET", _REVIEW + "/comments", FETCH, reviews.comments_of),
     ("GET", _PULL + "/comments", FETCH, partial(comments.index, "line")),
     ("POST", _PULL + "/comments", _COMMENT, comments.create_on_line),

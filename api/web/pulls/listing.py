@@ -1,7 +1,6 @@
 """A repository's list of requests, newest first, with the state of their reviews and statuses."""
 
 import re
-from contextlib import suppress
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -11,7 +10,7 @@ from api.web.pulls.viewed import Viewer, require_level
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
-from node.pulls.requirements import Lack, standing_verdicts, unlisted
+from node.pulls.requirements import Lack, needs_squash, standing_verdicts
 from node.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
@@ -19,6 +18,7 @@ from node.service.pulls.search import search
 SHOWN = 25
 JUDGING_S = 1.0
 """After workers have spent this long on a page, its other approvals are shown as unchecked."""
+UNCHECKED = "", "Approval not checked"
 
 _TABS = {"open": frozenset({"open"}), "closed": frozenset({"closed", "merged"}), "all": ALL_STATES}
 _STATE_TERM = re.compile(r"(?<!\S)(is|states?):(open|closed|merged|unmerged)\S*", re.IGNORECASE)
@@ -80,10 +80,7 @@ async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     if "changes_requested" in verdicts:
         return "bad", "Changes requested"
     if verdicts:
-        if req.spent.running_s < JUDGING_S:
-            with suppress(Busy):
-                return await _approval_state(req, pull)
-        return "", "Approval not checked"
+        return await approval_state(req, pull)
     if pull.draft:
         return "", ""
     if any(rule.protection.approvals for rule in reader.rules(req.register, pull)):
@@ -91,16 +88,22 @@ async def _review_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
     return "", "Review requested" if pull.reviewers else ""
 
 
-async def _approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
+async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
+    """Sums up the judgment of an open request that has approvals, and no veto."""
     reader = req.service.pulls.reader
     access = req.service.access.state
-    judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+    if req.spent.running_s >= JUDGING_S:
+        return UNCHECKED
+    try:
+        judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
+    except Busy:
+        return UNCHECKED
     case, judgment = judged
     lacks = {each.lack for each in judgment.unmet}
     if lacks & {Lack.BRANCH, Lack.NOTHING_TO_MERGE, Lack.CONFLICT}:
         return "warn", "Cannot be merged"
-    if all(unlisted(access, case, name) for name in judgment.approvers):
+    if not judgment.approvers:
         return "warn", "Approval does not count"
     if review_decision(access, pull, judged) != "approved":
         return "", "More reviews required"
-    return "good", "Approved"
+    return "good", "Approved for a squash" if needs_squash(access, req.who, case) else "Approved"

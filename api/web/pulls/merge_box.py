@@ -19,11 +19,11 @@ from api.web.page_request import PageRequest
 from api.web.pull_commits import WorkerCommits
 from api.web.pull_forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
-from node.access.rules import client_of
+from node.access.rules import Right, client_of
 from node.ports.errors import Busy
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
-from node.pulls.requirements import Lack, Unmet, standing_verdicts, unlisted
+from node.pulls.requirements import Lack, Unmet, needs_squash, standing_verdicts
 from node.service.pulls import branches
 from node.service.pulls.merging import MergeWish
 from node.service.pulls.reads import Judged
@@ -49,19 +49,30 @@ class Box:
     """Whether the request is open, and the node had the time to judge it."""
     unmet: Sequence[Unmet] = ()
     is_exempt: bool = False
+    is_passing: bool = True
     can_update: bool = False
     """Whether the base has new commits that merge cleanly."""
     has_several_forks: bool = False
     """If so, the diff may not be the result, and an approval then counts only after an update."""
+    has_moved_files: bool = False
+    """Whether the merge changes a path that an approved diff does not list."""
     must_fast_forward: bool = False
+    must_squash: bool = False
     commands: str = ""
     """The commands with which a conflict is resolved."""
     merged_by: str = ""
+    shows_rules: bool = False
+    """A guest does not learn whom a rule exempts."""
     can_delete: bool = False
 
     @property
     def is_ready(self) -> bool:
         return self.is_judged and not self.unmet
+
+    @property
+    def counted(self) -> set[int]:
+        """The IDs of the approvals that count, or that have counted for the merge."""
+        return {each.review.id for each in self.reviewers if each.review and each.counts}
 
     @property
     def ignored(self) -> set[int]:
@@ -78,7 +89,12 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
             reader, req.service.access, req.register, pull, req.who
         )
         merged_by = view.viewer.present(client_of(credential) or credential)
-        return Box(merged_by=merged_by, can_delete=can_delete)
+        return Box(
+            reviewers=list(_reviewers(req, view, None)),
+            merged_by=merged_by,
+            shows_rules=req.may(Right.READ, req.register.repository),
+            can_delete=can_delete,
+        )
 
     try:
         judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
@@ -87,16 +103,19 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
     case, judgment = judged
     forks = case.assessment.forks if case.assessment else ()
     merges = bool(case.assessment and case.assessment.tree)
-    plain_rules = [rule for rule in case.rules if rule.protection.approvals is None]
+    must_fast_forward = reader.must_fast_forward(req.register, req.who, case.rules)
     has_conflict = bool(forks) and any(each.lack is Lack.CONFLICT for each in judgment.unmet)
     return Box(
         reviewers=list(_reviewers(req, view, judged)),
         is_judged=True,
         unmet=judgment.unmet,
         is_exempt=judgment.is_exempt,
+        is_passing=judgment.is_passing,
         can_update=merges and case.base not in forks and case.head not in forks,
         has_several_forks=len(forks) > 1,
-        must_fast_forward=bool(reader.required_statuses(req.register, req.who, plain_rules)),
+        has_moved_files=bool(case.assessment and case.assessment.displaced),
+        must_fast_forward=must_fast_forward,
+        must_squash=needs_squash(req.service.access.state, req.who, case),
         commands=_conflict_commands(pull) if has_conflict else "",
     )
 
@@ -106,17 +125,17 @@ def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterato
     present = view.viewer.present
     asked = [present(each) for each in view.pull.reviewers]
     verdicts = {present(each.author): each for each in standing_verdicts(access, view.pull)}
+    evidence = view.pull.evidence
+    counted_at_merge = [present(each) for each in evidence.approvers] if evidence else []
     for name in dict.fromkeys([*verdicts, *asked]):
         review = verdicts.get(name)
         has_access = may_be_asked(access, name, req.register.repository)
         reviewer = Reviewer(name, review, name in asked, has_access)
-        if review is None or judged is None:
-            yield reviewer
-        elif name in judged.judgment.approvers:
-            why_not = unlisted(access, judged.case, name)
-            yield reviewer._replace(counts=not why_not, why_not=why_not)
+        if review and judged:
+            why_not = judged.judgment.ignored.get(review.id, "")
+            yield reviewer._replace(counts=name in judged.judgment.approvers, why_not=why_not)
         else:
-            yield reviewer._replace(why_not=judged.judgment.ignored.get(review.id, ""))
+            yield reviewer._replace(counts=name in counted_at_merge)
 
 
 def _conflict_commands(pull: Pull) -> str:

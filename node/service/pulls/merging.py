@@ -10,6 +10,9 @@ overtake an acknowledged push or veto, and a request is merged exactly if its ba
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
+
+from msgspec.structs import replace
 
 from node.access.rules import Decision, Right, Ruling, Who
 from node.ports.errors import AccessRefused, EditRefused
@@ -101,7 +104,10 @@ class Merges:
                     register, pull.base_oid, pull.head_oid, diffs, order
                 )
             assessment = landing.assessment if landing else None
-            case = await self._reader.case(register, pull, attempt.who, assessment)
+            is_squash = wish.method == "squash"
+            case = await self._reader.case(
+                register, pull, attempt.who, assessment, is_squash=is_squash
+            )
             judgment = judge(self._access.state, attempt.who, case)
             if judgment.unmet:
                 raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
@@ -115,7 +121,7 @@ class Merges:
                     raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
             evidence = await self._evidence(attempt, case, judgment, wish.method, landing)
-            edited = Edited(pull)
+            edited = Edited(self._with_present_names(case))
             edited.change(
                 state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
             )
@@ -123,6 +129,13 @@ class Merges:
             return await self._push(caller, attempt, stored, edited, move)
 
         return await self._writer.run(caller, Right.WRITE, "merges", once)
+
+    def _with_present_names(self, case: Case) -> Pull:
+        """The record becomes a part of the evidence, which has the names at the merge."""
+        present = partial(people.present, self._access.state)
+        pushers = joined(case.pull.pushers, *(each.accounts for each in case.makers.values()))
+        author = present(case.pull.author)
+        return replace(case.pull, author=author, pushers=joined(map(present, pushers)))
 
     def _order(self, attempt: Attempt, pull: Pull, wish: MergeWish, title: str | None) -> Order:
         author = people.present(self._access.state, pull.author)
@@ -136,8 +149,7 @@ class Merges:
     def _check_method(self, attempt: Attempt, case: Case, landing: Landing) -> None:
         if not landing.commit:
             raise NotMergeable(landing.obstacle)
-        plain = [rule for rule in case.rules if rule.protection.approvals is None]
-        needs_own = self._reader.required_statuses(attempt.register, attempt.who, plain)
+        needs_own = self._reader.must_fast_forward(attempt.register, attempt.who, case.rules)
         if needs_own and landing.commit != case.head:
             raise NotMergeable(only_fast_forward(case.pull))
 

@@ -114,6 +114,10 @@ class OpenPulls:
         is_partial = is_cut or len(unread) > LOCATIONS_MAX or self._fence.restoring > 0
         return PullReport(tuple(copies), tuple(unread[:LOCATIONS_MAX]), is_partial)
 
+    def has(self, repository: RepoId) -> bool:
+        """Whether this node has read the repository's open requests from a copy of its own."""
+        return repository in self._kept
+
     async def _rows(self, query: PullQuery) -> Sequence[Held]:
         if query.repositories:
             return await self._journal.held_among(query.repositories)

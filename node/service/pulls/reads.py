@@ -1,6 +1,6 @@
 """Reads pull requests as they are at one version, with everything that is derived."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from itertools import accumulate
@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 
 from msgspec.structs import replace
 
+from node.access.actors import Actor
 from node.access.protect import RequiredStatus, Rule, covering, lists_client, required_by
 from node.access.rules import Who, right_of
 from node.ports.errors import EditRefused
@@ -20,7 +21,11 @@ from node.pulls.records import NUMBER_MAX, Pull, Size, Summary, branch_ref
 from node.pulls.requirements import Case, Judgment, approved_diffs, judge
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
-from node.service.pulls.pushers import Pushers
+from node.service.metadata.statuses import of_commits
+from node.service.metadata.store import MetadataStore
+from node.service.metadata.summary import Summarizer
+from node.service.pulls.makers import CredentialMakers
+from node.service.pulls.pushers import Pushers, Pushes
 from node.service.pulls.store import (
     BLOCK,
     CLOSED_INDEXES,
@@ -69,10 +74,18 @@ class PullReader:
     """Methods raise ``NodeError``. The caller checks rights."""
 
     def __init__(
-        self, store: PullStore, pushers: Pushers, statuses: RequiredStatuses, access: Access
+        self,
+        store: PullStore,
+        pushers: Pushers,
+        makers: CredentialMakers,
+        metadata: MetadataStore,
+        statuses: RequiredStatuses,
+        access: Access,
     ) -> None:
         self.store = store
         self._pushers = pushers
+        self._makers = makers
+        self._metadata = metadata
         self._statuses = statuses
         self._access = access
 
@@ -189,9 +202,19 @@ class PullReader:
         )
         return replace(
             pull,
-            pushers=joined(pull.pushers, found.pushers),
+            pushers=joined(pull.pushers, await self.with_makers(register, found.pushers)),
             pushed_oid=pull.head_oid if is_known else pull.pushed_oid,
         )
+
+    async def with_makers(self, register: Register, pushers: Mapping[str, Pushes]) -> list[str]:
+        """Returns the pushers, and the makers of the repository's credentials among them."""
+        logins = []
+        for login, pushes in pushers.items():
+            logins.append(login)
+            if Actor.parse(login).is_repository_token:
+                makers = await self._makers.of(register.repository, login, pushes.first_ms)
+                logins += makers.accounts
+        return logins
 
     async def size_of(self, register: Register, pull: Pull, commits: Commits) -> Size:
         """Falls back on the last known size if the commits are gone, or too many to compare."""
@@ -201,7 +224,8 @@ class PullReader:
         return pull.size
 
     async def judged(self, register: Register, pull: Pull, who: Who, commits: Commits) -> Judged:
-        """Judges a merge by this client. ``pull`` comes from ``get``."""
+        """Judges a merge by this client, with the method that needs the least.
+        ``pull`` comes from ``get``."""
         assessment = None
         if self.has_branches(register, pull):
             diffs = approved_diffs(self._access.state, pull)
@@ -211,18 +235,24 @@ class PullReader:
                 assessment = Assessment((), obstacle=f"The merge cannot be computed: {refused}")
         if pull.reviews:
             pull = await self.with_pushers(register, pull)
-        case = await self.case(register, pull, who, assessment)
+        may_squash = not self.must_fast_forward(register, who, self.rules(register, pull))
+        case = await self.case(register, pull, who, assessment, is_squash=may_squash)
         return Judged(case, judge(self._access.state, who, case))
 
     def has_branches(self, register: Register, pull: Pull) -> bool:
         return pull.is_open and all(tip_of(register, each) for each in (pull.head, pull.base))
 
     async def case(
-        self, register: Register, pull: Pull, who: Who, assessment: Assessment | None
+        self,
+        register: Register,
+        pull: Pull,
+        who: Who,
+        assessment: Assessment | None,
+        *,
+        is_squash: bool,
     ) -> Case:
         rules = self.rules(register, pull)
         contexts = self.required_statuses(register, who, rules) if assessment else ()
-        lacking = await self._statuses.lacking(register, pull.head_oid, contexts)
         return Case(
             repository=register.repository,
             pull=pull,
@@ -230,8 +260,29 @@ class PullReader:
             head=tip_of(register, pull.head),
             assessment=assessment,
             rules=rules,
-            lacking_statuses=lacking and f"The head lacks required statuses: {lacking}",
+            lacking_statuses=await self._statuses.lacking(register, pull.head_oid, contexts),
+            is_passing=not assessment or await self._is_passing(register, pull.head_oid),
+            makers=await self._makers_in(register, pull) if pull.reviews else {},
+            is_squash=is_squash,
         )
+
+    async def _is_passing(self, register: Register, commit: Oid) -> bool:
+        found = (await of_commits(self._metadata, register, [commit]))[commit]
+        return not found or Summarizer(self._access, register.repository)(found).state == "success"
+
+    async def _makers_in(self, register: Register, pull: Pull) -> dict[str, people.Makers]:
+        """The record need not have them. A credential also becomes a pusher by changing the base,
+        and release 0.9.0 has stored no makers."""
+        return {
+            login: await self._makers.of(register.repository, login, pull.created_ms)
+            for login in pull.pushers
+            if Actor.parse(login).is_repository_token
+        }
+
+    def must_fast_forward(self, register: Register, who: Who, rules: Iterable[Rule]) -> bool:
+        """A rule without approvals wants its statuses on the very commit that lands."""
+        plain = [rule for rule in rules if rule.protection.approvals is None]
+        return bool(self.required_statuses(register, who, plain))
 
     def rules(self, register: Register, pull: Pull) -> Sequence[Rule]:
         if self._access.open:

@@ -1,6 +1,7 @@
 """Opens, edits, closes and reopens pull requests, and asks for their reviews."""
 
 from collections.abc import Collection
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Literal
 
@@ -9,10 +10,11 @@ from msgspec.structs import replace
 
 from node.access.rules import Decision, Right, Ruling
 from node.ports.errors import AccessRefused, EditRefused
+from node.ports.journal import LevelStore
+from node.protocol.features import Feature
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.pulls import people
-from node.pulls.commits import Commits
 from node.pulls.edits import (
     Edited,
     check_body,
@@ -24,8 +26,9 @@ from node.pulls.edits import (
     joined,
     with_base,
 )
-from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull, branch_ref
+from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull
 from node.service.access.authorizer import Access
+from node.service.pulls.former_bases import adds_commits
 from node.service.pulls.pushers import Pushers
 from node.service.pulls.reads import PullReader, Selection, tip_of
 from node.service.pulls.store import COUNTER_REF, Stored, open_ref
@@ -33,6 +36,8 @@ from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 SEARCHED_MAX = 10
 """How many of a branch's latest requests are searched for the key of a new one."""
+COMPARED_MAX = 16
+"""How many of a branch's earliest pushers are excused if the base has what they have pushed."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,8 +64,14 @@ class Requests:
     """Methods raise ``NodeError``, and return the request as it is stored."""
 
     def __init__(
-        self, reader: PullReader, writer: PullWriter, pushers: Pushers, access: Access
+        self,
+        levels: LevelStore,
+        reader: PullReader,
+        writer: PullWriter,
+        pushers: Pushers,
+        access: Access,
     ) -> None:
+        self._levels = levels
         self._reader = reader
         self._writer = writer
         self._pushers = pushers
@@ -96,7 +107,7 @@ class Requests:
             )
             edited = Edited(pull)
             forks = await self._take_branches(caller, register, edited)
-            await self._adopt(register, edited, forks)
+            await self._adopt(caller, register, edited, forks)
             return await self._writer.submit(
                 caller, Right.WRITE, attempt, edited, None, edited, counter
             )
@@ -121,6 +132,9 @@ class Requests:
             if edited.pull == pull:
                 return Written(edited, register, None)
 
+            if edited.pull.title != pull.title:
+                self._keep_merged_title(edited, pull.title)
+
             counter = None
             is_reopened = edited.pull.is_open and not pull.is_open
             if is_reopened or (edited.pull.is_open and edited.pull.base != pull.base):
@@ -131,7 +145,7 @@ class Requests:
                 if is_reopened and people.is_among(
                     self._access.state, attempt.login, [pull.author]
                 ):
-                    await self._adopt(register, edited, forks)
+                    await self._adopt(caller, register, edited, forks)
                 if edited.pull.base != pull.base:
                     await self._note_new_base(caller, attempt, edited, pull.base, forks)
             if pull.is_open and not edited.pull.is_open:
@@ -142,6 +156,11 @@ class Requests:
             )
 
         return await self._writer.run(caller, Right.WRITE, open_ref(number), once)
+
+    def _keep_merged_title(self, edited: Edited, title: str) -> None:
+        evidence = edited.pull.evidence
+        if evidence and not evidence.title and self._levels.current.allows(Feature.MERGED_TITLES):
+            edited.change(evidence=replace(evidence, title=title))
 
     async def _take_branches(
         self, caller: Caller, register: Register, edited: Edited
@@ -169,13 +188,30 @@ class Requests:
         edited.change(head_oid=head, base_oid=base, size=comparison.size)
         return comparison.forks
 
-    async def _adopt(self, register: Register, edited: Edited, forks: Collection[Oid]) -> None:
+    async def _adopt(
+        self, caller: Caller, register: Register, edited: Edited, forks: Collection[Oid]
+    ) -> None:
         """The author proposes the branch as it is, and so answers for pushes that the history no
         longer shows. Those from before the branch left the base are not a part of the change."""
         pull = edited.pull
         if pull.pushed_oid != pull.head_oid:
-            found = await self._pushers.since(register, branch_ref(pull.head), [ZERO_OID, *forks])
-            edited.change(pushers=joined(pull.pushers, found.pushers), pushed_oid=pull.head_oid)
+            earlier = await self._pushers_since_base(caller, register, pull, forks)
+            edited.change(pushers=joined(pull.pushers, earlier), pushed_oid=pull.head_oid)
+
+    async def _pushers_since_base(
+        self, caller: Caller, register: Register, pull: Pull, forks: Collection[Oid]
+    ) -> list[str]:
+        """Leaves out those whose last push has nothing that the base lacks, such as the person who
+        has created a long-lived branch."""
+        found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
+        pushers = dict(found.pushers)
+        others = [login for login in pushers if login != pull.author]
+        for login in others[:COMPARED_MAX]:
+            tip = pushers[login].last_tip
+            with suppress(EditRefused):  # a commit that is gone is not in the base
+                if await caller.commits.fork(register, pull.base_oid, tip) == tip:
+                    del pushers[login]
+        return await self._reader.with_makers(register, pushers)
 
     async def _note_new_base(
         self, caller: Caller, attempt: Attempt, edited: Edited, former: str, forks: Collection[Oid]
@@ -185,10 +221,11 @@ class Requests:
         pushed them to the branch."""
         register = attempt.register
         pull = edited.pull
-        found = await self._pushers.since(register, pull.head_ref, [ZERO_OID, *forks])
-        is_wider = await _adds_commits(caller.commits, register, pull, former)
+        earlier = await self._pushers_since_base(caller, register, pull, forks)
+        tips = [tip] if (tip := tip_of(register, former)) else []
+        is_wider = await adds_commits(caller.commits, register, pull, pull.head_oid, tips)
         widener = [attempt.login] if is_wider else []
-        edited.change(pushers=joined(pull.pushers, found.pushers, widener))
+        edited.change(pushers=joined(pull.pushers, earlier, widener))
         self._confirm_base(attempt, edited)
 
     def _confirm_base(self, attempt: Attempt, edited: Edited) -> None:
@@ -275,17 +312,6 @@ def _with_fields(pull: Pull, changes: Changes) -> Pull:
     if changes.state == "closed" and pull.is_open:
         pull = replace(pull, state="closed")
     return pull
-
-
-async def _adds_commits(commits: Commits, register: Register, pull: Pull, former: str) -> bool:
-    """Whether the request may have commits that it did not have with its ``former`` base."""
-    tip = tip_of(register, former)
-    if tip is None:
-        return True
-    for fork in (await commits.compare(register, tip, pull.head_oid)).forks:
-        if await commits.fork(register, pull.base_oid, fork) != fork:
-            return True
-    return False
 
 
 def _required_tip(register: Register, branch: str, field: str) -> Oid:

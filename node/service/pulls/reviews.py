@@ -23,8 +23,11 @@ from node.pulls.records import (
     Verdict,
     number_of_id,
 )
+from node.pulls.requirements import standing_verdicts
 from node.service.access.authorizer import Access
-from node.service.pulls.store import PullStore, Stored
+from node.service.pulls.former_bases import FormerBases
+from node.service.pulls.reads import PullReader
+from node.service.pulls.store import Stored
 from node.service.pulls.writes import Attempt, Caller, PullWriter, Written
 
 LINE_COMMENTS_MAX = 100
@@ -68,9 +71,13 @@ class Commented(NamedTuple):
 class Reviews:
     """Methods raise ``NodeError``."""
 
-    def __init__(self, store: PullStore, writer: PullWriter, access: Access) -> None:
-        self._store = store
+    def __init__(
+        self, reader: PullReader, writer: PullWriter, former_bases: FormerBases, access: Access
+    ) -> None:
+        self._reader = reader
+        self._store = reader.store
         self._writer = writer
+        self._former_bases = former_bases
         self._access = access
 
     async def review(self, caller: Caller, number: int, new: NewReview) -> Written[Reviewed]:
@@ -98,7 +105,7 @@ class Reviews:
                 id=edited.new_id(),
                 author=attempt.login,
                 verdict=new.verdict,
-                base=pull.base,
+                base=await self._base_seen(caller, attempt, pull, new),
                 head=diff.head,
                 fork=diff.fork,
                 at_ms=attempt.now_ms,
@@ -129,11 +136,47 @@ class Reviews:
         if not people.is_account(access, attempt.who):
             reason = "only an account can approve or request changes; others may comment"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+        self._require_reach(attempt, pull)
+        for earlier in standing_verdicts(access, pull):
+            if earlier.verdict == "changes_requested" and self._is_by(attempt, earlier):
+                self._require_reach(attempt, replace(pull, base=earlier.base))
+
+    def _require_reach(self, attempt: Attempt, pull: Pull) -> None:
+        """A credential gives a verdict, or ends a veto, only where it has its account's rights."""
+        who = attempt.who
+        register = attempt.register
+        rules = self._reader.rules(register, pull)
+        if limit := people.limit_on(self._access.state, who, register.repository, pull.base, rules):
+            reason = (
+                f"the {who.noun} {who.name} {limit}, so it cannot give a verdict on a change of "
+                f"{pull.base}: use another one"
+            )
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
+
+    def _is_by(self, attempt: Attempt, review: Review) -> bool:
+        return people.is_among(self._access.state, attempt.login, [review.author])
+
+    async def _base_seen(self, caller: Caller, attempt: Attempt, pull: Pull, new: NewReview) -> str:
+        """An approval that names only its commit may be of the diff against a former base.
+        If that diff was smaller, the approval is stored for that base, and so does not count."""
+        if new.verdict != "approved" or new.head is None or new.fork:
+            return pull.base
+        earlier = [
+            each
+            for each in pull.reviews
+            if (each.verdict, each.head) == ("approved", new.head) and self._is_by(attempt, each)
+        ]
+        former = await self._former_bases.hiding(
+            attempt.register, pull, new.head, earlier[-1] if earlier else None, caller.commits
+        )
+        return former or pull.base
 
     async def dismiss(
         self, caller: Caller, number: int, identifier: int, reason: str
     ) -> Written[Reviewed]:
-        """The reason becomes a comment in the conversation."""
+        """An admin dismisses a verdict, or its author withdraws it. No limit prevents that, and a
+        closed request allows it, because it can be reopened and merged at any time.
+        The reason becomes a comment in the conversation."""
         if not reason.strip() or len(reason) > REASON_LENGTH_MAX:
             raise EditRefused(
                 f"a dismissal needs a reason of at most {REASON_LENGTH_MAX:,} characters",
@@ -142,11 +185,13 @@ class Reviews:
 
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
             review = review_of(edited.pull.reviews, identifier)
-            check_open(edited.pull, "its reviews cannot be dismissed")
+            self._require_dismisser(attempt, edited.pull, review)
+            if edited.pull.state == "merged":
+                check_open(edited.pull, "its reviews cannot be dismissed")
             if review.verdict == "commented":
                 raise custom("Can not dismiss a commented pull request review")
             if review.dismissal is None:
-                comment = _comment(attempt, edited.new_id(), reason)
+                comment = _comment(attempt, edited.new_id(is_exempt=True), reason)
                 edited.put(comment, is_exempt=True)
                 dismissal = Dismissal(attempt.login, attempt.now_ms, comment.id)
                 review = replace(review, dismissal=dismissal)
@@ -154,7 +199,18 @@ class Reviews:
             texts = await self._store.comments(attempt.register, stored, [identifier])
             return Reviewed(edited.pull, review, texts[0].body if texts else "")
 
-        return await self._writer.edit(caller, Right.ADMIN, number, change)
+        return await self._writer.edit(caller, Right.READ, number, change, finds_pushers=False)
+
+    def _require_dismisser(self, attempt: Attempt, pull: Pull, review: Review) -> None:
+        has = right_of(self._access.state, attempt.who, attempt.register.repository)
+        if self._access.open or has >= Right.ADMIN:
+            return
+        if not self._is_by(attempt, review):
+            reason = "only its author or an admin can dismiss a review"
+            raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
+        if review.verdict == "changes_requested":
+            for base in (pull.base, review.base):
+                self._require_reach(attempt, replace(pull, base=base))
 
     async def set_text(
         self, caller: Caller, number: int, identifier: int, body: str

@@ -8,11 +8,14 @@ from node.replica.old_records import OldRecords
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.service.access.authorizer import Access
+from node.service.access.record_history import RecordHistory
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.advice import Advice
+from node.service.pulls.former_bases import FormerBases
 from node.service.pulls.inbox import Inbox
 from node.service.pulls.keeper import CommitKeeper
+from node.service.pulls.makers import CredentialMakers
 from node.service.pulls.merging import Merges
 from node.service.pulls.open_pulls import OpenPulls
 from node.service.pulls.pushers import Pushers
@@ -57,16 +60,18 @@ def pull_service(
     access: Access,
     quotas: QuotaService,
 ) -> PullService:
-    pushers = Pushers(history)
+    pushers = Pushers(history, store)
+    records = RecordHistory(history, replicas, old_records, client="pull requests")
+    makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
-    reader = PullReader(store, pushers, statuses, access)
+    reader = PullReader(store, pushers, makers, metadata, statuses, access)
     writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(
         reader=reader,
         advice=Advice(storage.journal, reader, access),
-        requests=Requests(reader, writer, pushers, access),
-        reviews=Reviews(store, writer, access),
+        requests=Requests(storage.journal.levels, reader, writer, pushers, access),
+        reviews=Reviews(reader, writer, FormerBases(history), access),
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
         inbox=Inbox(storage.journal.levels, cluster, open_pulls, access, reads.limiter),

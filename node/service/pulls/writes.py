@@ -176,12 +176,17 @@ class PullWriter:
         right: Right,
         number: int,
         change: Callable[[Attempt, Stored, Edited], Awaitable[Value]],
+        *,
+        finds_pushers: bool = True,
     ) -> Written[Value]:
-        """Changes one record. ``change`` gets it with its present tips and pushers."""
+        """Changes one record. ``change`` gets it with its present tips, and usually with its
+        pushers. A write that does without them succeeds even if the history is out of reach."""
 
         async def once(attempt: Attempt) -> Written[Value] | None:
             stored = await self.read(attempt, number)
-            pull = await self._reader.with_pushers(attempt.register, stored.pull)
+            pull = stored.pull
+            if finds_pushers:
+                pull = await self._reader.with_pushers(attempt.register, pull)
             edited = Edited(pull)
             value = await change(attempt, stored, edited)
             if edited.pull == pull and not edited.comments:
@@ -232,7 +237,10 @@ class PullWriter:
 
 def _adds_text(before: Stored | None, edited: Edited | None) -> bool:
     """Only such a write needs room in a quota. So a full quota keeps nobody from deleting a
-    comment, from shortening a description, or from giving a verdict without a text."""
+    comment, shortening a description, dismissing a review, or giving a verdict without a text."""
     if before is None or edited is None:
         return True
-    return bool(edited.comments) or len(edited.pull.body or "") > len(before.pull.body or "")
+    reasons = {each.dismissal.comment for each in edited.pull.reviews if each.dismissal}
+    reasons -= {each.id for each in before.pull.comments}
+    has_text = any(each.id not in reasons for each in edited.comments)
+    return has_text or len(edited.pull.body or "") > len(before.pull.body or "")

@@ -3,6 +3,8 @@
 import re
 from collections.abc import Sequence
 
+from msgspec.structs import replace
+
 from node.protocol.model.ids import Oid
 from node.pulls.commits import REBASED_MAX, Assessment, Diff, Landing, Order
 from node.pulls.records import Size
@@ -12,6 +14,7 @@ from node.workers.objects.calls import Refused
 from node.workers.objects.checkout import check_changes
 from node.workers.objects.lookup import content_of, valid
 from node.workers.objects.scratch import Merged, Scratch, scratch
+from node.workers.pulls.coverage import Coverage
 from node.workers.pulls.jobs import PullJob
 
 SQUASHED_SHOWN = 100
@@ -55,14 +58,19 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
     with scratch(git, job.folder) as objects, git.reader() as reader:
         work = _Merge(objects, reader, job.base, job.oid, forks)
         assessment = work.assess(job.diffs)
-        if job.order is None or not assessment.tree or job.oid in forks:
+        if not assessment.tree or job.oid in forks:
             return Landing(assessment)
+        if job.order is None:
+            return Landing(work.covered(assessment, job.oid))
 
         builder = Builder(git, job.order.committer)
         try:
             commit = work.land(assessment.tree, job.order, builder)
         except Refused as refused:
-            return Landing(assessment, obstacle=valid(str(refused)).removesuffix("."))
+            obstacle = valid(str(refused)).removesuffix(".")
+            return Landing(work.covered(assessment, job.oid), obstacle=obstacle)
+        tips = {"merge": job.oid, "rebase": commit}
+        assessment = work.covered(assessment, tips.get(job.order.method))
         objects.collect(builder, commit)
     return Landing(assessment, size_of(git, job.oid, forks), commit, builder.pack())
 
@@ -92,6 +100,20 @@ class _Merge:
         equal = tuple(diff for diff, tree in results.items() if tree == merged.tree)
         gone = tuple(diff for diff, tree in results.items() if tree is None)
         return Assessment(self._forks, merged.tree, equal=equal, gone=gone)
+
+    def covered(self, assessment: Assessment, tip: str | None) -> Assessment:
+        """Adds which diffs fall short of what lands. ``tip`` is the last of the commits that enter
+        the base's history. A squash has none but its own."""
+        coverage = Coverage(self._objects, self._base, assessment.tree)
+        displaced = []
+        outgrown = []
+        for diff in assessment.equal:
+            has_same_commits = diff.head == tip and diff.fork in self._forks
+            if not coverage.lists_paths(diff):
+                displaced.append(diff)
+            elif tip and not has_same_commits and not coverage.covers_commits(diff, tip):
+                outgrown.append(diff)
+        return replace(assessment, displaced=tuple(displaced), outgrown=tuple(outgrown))
 
     def _merged(self) -> Merged:
         if self._base in self._forks:

@@ -1,0 +1,121 @@
+"""Follows one account's or repository's record through the history of ``gitquorum/access``."""
+
+from collections.abc import AsyncGenerator
+from contextlib import aclosing
+from datetime import UTC, datetime
+from typing import NamedTuple
+
+from node.access.log import Touched, touched_by, with_entries
+from node.access.records import (
+    ACCESS_REPOSITORY,
+    Record,
+    RecordRefused,
+    Removed,
+    decode,
+    name_of,
+    tag_of,
+)
+from node.protocol.model.change import RefUpdate, Request
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
+from node.protocol.model.register import Register
+from node.replica.history import HistoryReader
+from node.replica.old_records import OldRecords
+from node.replica.replicas import Replicas
+
+
+class RecordEdit(NamedTuple):
+    """Of the entries in a part, both versions have only those that the edit has touched."""
+
+    before: Record | None
+    after: Record | None
+    at: datetime
+    actor: str
+    tag: RefName
+    """Where the record is after the edit."""
+
+
+class RecordLost(Exception):
+    """A version of a record is missing."""
+
+
+class RecordHistory:
+    """Methods raise ``NodeError``. ``client`` is the key for fair queueing."""
+
+    def __init__(
+        self, history: HistoryReader, replicas: Replicas, old_records: OldRecords, client: str
+    ) -> None:
+        self._history = history
+        self._replicas = replicas
+        self._old_records = old_records
+        self._client = client
+
+    async def register(self) -> Register:
+        return (await self._replicas.get(ACCESS_REPOSITORY.key)).applied_register
+
+    async def version_at(self, register: Register, at_ms: int) -> int:
+        return await self._history.version_before(register, at_ms + 1)
+
+    async def edits(
+        self, register: Register, tag: RefName, since: int
+    ) -> AsyncGenerator[RecordEdit, None]:
+        """Yields each edit of a record after the version ``since``, oldest first.
+        Tracks the record across renames. Raises ``RecordLost`` too."""
+        versions = range(since + 1, register.position.version + 1)
+        async with aclosing(self._requests(register, versions)) as requests:
+            async for version, request in requests:
+                update = next((each for each in request.updates if each.ref == tag), None)
+                if update is None:
+                    continue
+                moved = _renamed(request, update) or update
+                old, new = touched_by(request)
+                try:
+                    before = await self._read(register, version, tag, update.old, old)
+                    after = await self._read(register, version, tag, moved.new, new)
+                    if isinstance(after, Removed):
+                        record = _update_of(request, after.renamed_to)
+                        if record:
+                            moved = record
+                            after = await self._read(register, version, record.ref, record.new, new)
+                except RecordRefused:  # the record was damaged, and an admin has since replaced it
+                    return
+                at = datetime.fromtimestamp(request.at_ms / 1000, UTC)
+                yield RecordEdit(before, after, at, request.actor, moved.ref)
+                tag = moved.ref
+
+    async def _requests(
+        self, register: Register, versions: range
+    ) -> AsyncGenerator[tuple[int, Request], None]:
+        async with aclosing(self._history.forward(register, versions)) as entries:
+            async for entry in entries:
+                for request in entry.change.requests:
+                    yield entry.change.position.version, request
+
+    async def _read(
+        self, register: Register, version: int, tag: RefName, oid: Oid, touched: Touched
+    ) -> Record | None:
+        """Raises ``RecordLost``, or ``RecordRefused`` for a damaged record."""
+        if oid == ZERO_OID:
+            return None
+        wanted = {oid, *(each for entries in touched.values() for each in entries.values())}
+        blobs = await self._old_records.blobs(
+            register, dict.fromkeys(wanted, version), client=self._client
+        )
+        if wanted - blobs.keys():
+            raise RecordLost
+        return with_entries(decode(name_of(tag), blobs[oid]), touched, blobs)
+
+
+def _update_of(request: Request, owner: str) -> RefUpdate | None:
+    """Finds the record of a renamed account, which is written together with the tombstone of its
+    former name (N8)."""
+    return next((each for each in request.updates if each.ref == tag_of(owner)), None)
+
+
+def _renamed(request: Request, update: RefUpdate) -> RefUpdate | None:
+    """Detects a rename, which deletes a repository's record and writes it under the new name in one
+    request (N4)."""
+    folder = tag_of("owner/name").removesuffix("owner/name")
+    others = [each for each in request.updates if each.ref.startswith(folder) and not each.deletes]
+    if update.deletes and update.ref.startswith(folder) and len(others) == 1:
+        return others[0]
+    return None
