@@ -176,7 +176,7 @@ class Carrier:
             name = RepositoryName.parse(target.repository)
             size = sum(each.pack.size_bytes for each in source.packs.values())
             request = PushRequest(
-                name, commands, pack, atomic=True, stores=stores, source_bytes=size
+                name, commands, pack, atomic=True, stores=stores, source_bytes=size, note=push.note
             )
             pusher = _CarryingPusher(self, source, target, actor, check)
             return await self._pushes.run(request, pusher)
