@@ -108,6 +108,7 @@ ROUTES: Mapping[tuple[str, str], Needs] = {
     ("POST", f"{_ONE}/rename"): Needs(Right.ADMIN, On.REPOSITORY),
     ("GET", "/-/trash"): ANYBODY,  # filtered to the repositories that the caller may undelete
     ("PATCH", "/-/trash"): ADMIN,
+    ("POST", "/-/trash/revocations"): ADMIN,
     # Rights depend on the last owner, found in the repository list.
     ("POST", "/-/trash/{owner}/{repo}/undelete"): ANYBODY,
     ("DELETE", "/-/trash/{owner}/{repo}"): ANYBODY,

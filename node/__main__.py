@@ -13,13 +13,14 @@ from typing import Annotated
 import typer
 
 from node import __version__
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.command.commands import HELP_OPTIONS, RootGroup
 from node.command.help import Command
 from node.command.lazy import resume_collection
 from node.command.local.home import FOLDER, Home
 from node.common.platform import console
 from node.common.text.printable import printable_lines
+from node.common.text.shell import command_line
 
 app = typer.Typer(
     name="gitquorum",
@@ -108,6 +109,8 @@ def main(arguments: list[str] | None = None) -> int:
         app(arguments, standalone_mode=True)
     except SystemExit as ended:
         return ended.code if isinstance(ended.code, int) else Exit.FAILED
+    except ConsentNeeded as error:
+        return _report(f"{error}{_consenting(arguments)}", error.code)
     except CommandError as error:
         return _report(str(error), error.code)
     except KeyboardInterrupt:
@@ -115,6 +118,15 @@ def main(arguments: list[str] | None = None) -> int:
     except Exception as error:
         return _report(*_explained(error))
     return Exit.OK
+
+
+def _consenting(arguments: list[str]) -> str:
+    """Returns the end of a message that repeats the command with ``--yes``.
+    It is empty if a URL may contain a password."""
+    if any("://" in word and "@" in word for word in arguments):
+        return ""
+    end = arguments.index("--") if "--" in arguments else len(arguments)
+    return f": {command_line(('gitquorum', *arguments[:end], '--yes', *arguments[end:]))}"
 
 
 def _explained(error: Exception) -> tuple[str, Exit]:

@@ -101,6 +101,15 @@ IfMatch = Annotated[
     ),
 ]
 DryRun = Annotated[bool, Query(description="Check the change and list it, but write nothing.")]
+SettleLater = Annotated[
+    bool,
+    Query(
+        description=(
+            "Disable or remove accounts before the credentials and hooks that they have created "
+            "are revoked or handed over with POST /-/departures/{owner}. Those stop meanwhile."
+        )
+    ),
+]
 EntryLimit = Annotated[
     int | None,
     Query(
@@ -155,7 +164,8 @@ TOKEN_BODY = {
             "anyOf": [{"type": "integer", "minimum": 1, "maximum": 36_500}, {"type": "null"}],
             "description": (
                 "The lifetime in days, or null for no expiry. "
-                "An account's token lasts a year by default."
+                "An account's token lasts a year by default. With rotate, the default is the end "
+                "of the old token."
             ),
         },
         "minutes": {
@@ -239,7 +249,7 @@ class AccessRoutes:
             self.change,
             "changeAccess",
             changed,
-            query=["dry_run", "wikis"],
+            query=["dry_run", "wikis", "settle_later"],
             body=PATCH_BODY,
         )
         add("POST", "/tokens", self.create_token, "createToken", token, body=TOKEN_BODY)
@@ -387,7 +397,12 @@ class AccessRoutes:
         return answer(shown, headers=headers)
 
     async def change(
-        self, request: Request, dry_run: DryRun = False, wikis: Wikis = True, if_match: IfMatch = ""
+        self,
+        request: Request,
+        dry_run: DryRun = False,
+        wikis: Wikis = True,
+        settle_later: SettleLater = False,
+        if_match: IfMatch = "",
     ) -> Response:
         """Change accounts, groups, tokens and rights.
         Responds once a quorum of nodes has the change on disk."""
@@ -400,6 +415,7 @@ class AccessRoutes:
             dry_run=dry_run,
             wikis=wikis,
             restores=restores,
+            settles_later=settle_later,
         )
         note(request, done.outcome)
         return changed_answer(done.outcome, done.changes, done.basis)

@@ -1,5 +1,5 @@
-"""``/-/departures``: what disabling or removing an account or a group affects, and what removed
-names have left behind."""
+"""``/-/departures``: what disabling or removing an account or a group affects, and what it has left
+behind. ``/-/trash/revocations`` revokes the credentials of deleted repositories."""
 
 from itertools import chain
 from typing import Annotated, Literal
@@ -16,7 +16,14 @@ from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, docum
 from api.rest.parameters import CURSOR_LENGTH_MAX, Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from node.access.offboarding import effects
-from node.answers.offboarding import LEFTOVERS_SHOWN, DeparturePage, Effect, Leftover, LeftoverPage
+from node.answers.offboarding import (
+    LEFTOVERS_SHOWN,
+    DeparturePage,
+    Effect,
+    Leftover,
+    LeftoverPage,
+    TrashRevocations,
+)
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.names import check_owner
@@ -50,11 +57,11 @@ SETTLE_BODY = {
         },
         "revoke": {
             "type": "boolean",
-            "description": "Revoke what is revocable. With hand_over, webhooks are handed over.",
+            "description": "Revoke what is revocable. Only the rest is then handed over.",
         },
         "hand_over": {
             "type": "string",
-            "description": "The account that gets what is transferable.",
+            "description": "The account that gets what is transferable, despite its exposure.",
         },
         "cursor": {
             "type": ["string", "null"],
@@ -63,6 +70,31 @@ SETTLE_BODY = {
         },
     },
     "example": {"action": "disable", "revoke": True, "hand_over": "alice"},
+}
+
+
+class _Revoke(msgspec.Struct, forbid_unknown_fields=True, frozen=True):
+    created_by: str | None
+    cursor: Annotated[str, msgspec.Meta(max_length=CURSOR_LENGTH_MAX)] | None = None
+
+
+REVOKE_BODY = {
+    "title": "RevokeInTrash",
+    "type": "object",
+    "additionalProperties": False,
+    "required": ["created_by"],
+    "properties": {
+        "created_by": {
+            "type": ["string", "null"],
+            "description": "The account whose credentials are meant, or null for all.",
+        },
+        "cursor": {
+            "type": ["string", "null"],
+            "maxLength": CURSOR_LENGTH_MAX,
+            "description": "From the previous response.",
+        },
+    },
+    "example": {"created_by": "bob"},
 }
 
 
@@ -89,6 +121,17 @@ class OffboardingRoutes:
             "settleDeparture",
             settled,
             body=SETTLE_BODY,
+        )
+        revoked = documented(
+            {200: TrashRevocations}, ("bad-name", *BODY_PROBLEMS, *READ_PROBLEMS, *WRITE_PROBLEMS)
+        )
+        add(
+            "POST",
+            "/-/trash/revocations",
+            self.revoke_in_trash,
+            "revokeInTrash",
+            revoked,
+            body=REVOKE_BODY,
         )
 
     async def show(
@@ -150,8 +193,20 @@ class OffboardingRoutes:
             )
         )
 
+    async def revoke_in_trash(self, request: Request) -> Response:
+        """Revoke the tokens, keys and CI jobs of a page of repositories in the trash, which an
+        undelete would bring back. Repeat with the cursor until there is none."""
+        wish = await read_json(request, _Revoke, self._config)
+        maker = "" if wish.created_by is None else check_owner(wish.created_by)
+        changes, after = await self._service.offboarding.revoke_in_trash(
+            by(request), maker, read_cursor(wish.cursor)
+        )
+        following = after and write_cursor(after)
+        return answer(TrashRevocations(changes=shown_changes(changes), next=following))
+
     async def leftovers(self, request: Request, cursor: Cursor = None) -> Response:
-        """List the removed accounts and groups that have left something to revoke or hand over."""
+        """List the removed names and the disabled accounts that have left something to revoke or
+        hand over."""
         found, after = await self._service.offboarding.leftovers(by(request), read_cursor(cursor))
         access = self._service.access.state
         admin = ""
@@ -161,7 +216,7 @@ class OffboardingRoutes:
                 admin = candidate
                 break
 
-        removed = [
+        shown = [
             Leftover(
                 name=name,
                 count=len(left),
@@ -170,9 +225,11 @@ class OffboardingRoutes:
             )
             for name, left in found.items()
         ]
+        removed = [each for each in shown if not access.user(each["name"])]
+        disabled = [each for each in shown if access.user(each["name"])]
         following = after and write_cursor(after)
         return answer(
-            LeftoverPage(removed=removed, next=following),
+            LeftoverPage(removed=removed, disabled=disabled, next=following),
             headers=link_next(request, cursor=following) if following else None,
         )
 
@@ -199,5 +256,7 @@ def _effect(effect: effects.Effect, done: str | None = None) -> Effect:
         command=effect.command,
         revocable=effect.revocable,
         transferable=bool(effect.handover),
+        needs_choice=effect.needs_choice,
+        exposure=effect.exposure if effect.handover else "",
         done=done or "",
     )

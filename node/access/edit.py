@@ -197,15 +197,18 @@ def new_hook(
 def stamped(
     access: AccessState, changed: Changed, by: str, *, cluster_admin: bool = False
 ) -> Changed:
-    """Sets the author (``by``) of each added or changed CI job and SSH key. A cluster admin may
-    specify a different author, which imports need to do."""
+    """Sets the maker (``by``) of each new CI job and SSH key. A change of its limits keeps the
+    maker, who may still be able to use it. A cluster admin may specify a different maker, which
+    imports need to do."""
 
     def stamp(before: Mapping[str, Given], after: Mapping[str, Given]) -> dict[str, Given]:
         result = dict(after)
         for label, each in after.items():
-            keeps_author = each == before.get(label) or (cluster_admin and each.by)
-            if not keeps_author:
-                result[label] = msgspec.structs.replace(each, by=by)
+            old = before.get(label)
+            if each == old or (cluster_admin and each.by):
+                continue
+            maker = old.by if old and _identity(old) == _identity(each) else by
+            result[label] = msgspec.structs.replace(each, by=maker)
         return result
 
     for name, after in list(changed.items()):
@@ -217,6 +220,12 @@ def stamped(
             if changed[name] == access.records.get(name):
                 del changed[name]
     return changed
+
+
+def _identity(credential: Job | Key) -> object:
+    if isinstance(credential, Key):
+        return credential.fingerprint
+    return credential.issuer, credential.sub
 
 
 def adds_unique(access: AccessState, changed: Changed) -> bool:

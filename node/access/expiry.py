@@ -58,13 +58,10 @@ def renewal(who: Who) -> str:
     label = who.name.rpartition("/")[2]
     holder = ("--repo" if "/" in who.holder else "--user", who.holder)
     if who.noun != "key":
-        return shlex.join(("gitquorum", "token", "rotate", label, *holder))
-    words = ["gitquorum", "key", "add", "KEY.pub", "--name", label, *holder, "--days", "365"]
-    if who.may is Right.READ:
-        words.append("--read")
-    for pattern in who.refs:
-        words += ("--refs", pattern)
-    return shlex.join(words)
+        words = ["token", "rotate", label]
+    else:
+        words = ["key", "add", "KEY.pub", "--name", label]
+    return shlex.join(("gitquorum", *words, *holder, "--days", "365"))
 
 
 def last_admin_token(access: AccessState, now: datetime) -> Who | None:

@@ -1,17 +1,25 @@
 """Finds webhooks through the index, and says with whose rights a hook reads. ``rules.decide`` makes
 the decisions.
 
-A hook that is ``owned`` was approved by an admin of everything that it lists, so it needs no
-account. Only the hook of an owner stops, while that account is disabled or once the owner is
-removed. Any other hook reads as its creator.
+A hook sends to an address that its creator has chosen, so it reports only what that account may
+read. The hook of an owner also stops while that account is disabled, or once the owner is removed.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime
 
 from node.access.hooks import OPERATOR, Deleted, Hook, patterns_of
 from node.access.records import SYSTEM, Removed, User
-from node.access.rules import Credential, Right, Ruling, Who, decide, identify, right_to_record
+from node.access.rules import (
+    Credential,
+    Right,
+    Ruling,
+    Who,
+    decide,
+    has_left,
+    identify,
+    right_to_record,
+)
 from node.access.state import AccessState
 from node.access.terms import Term
 from node.protocol.model.ids import RepoId
@@ -36,40 +44,58 @@ def ruling(
     """Decides whether the hook may report a repository's changes.
     ``deleted_at`` is as for ``covering``."""
     listed = {*hook.repos, *(each.key for each in hook.deleted)}
-    readers = (
-        reader_of(access, hook, text)
+    is_deleted = bool(deleted_at) or (
+        access.lists.get(repository) is not None and not access.lists.is_live(repository)
+    )
+    answers = {
+        _decide(access, _readers(access, hook, text, is_deleted=is_deleted), repository, now)[0]
         for text in _texts(access, repository, deleted_at)
         if text in listed
-    )
-    answers = {decide(access, reader, now, Right.READ, repository).answer for reader in readers}
+    }
     return next(
         (each for each in (Ruling.ALLOWED, Ruling.UNKNOWN) if each in answers), Ruling.HIDDEN
     )
 
 
-def reader_of(access: AccessState, hook: Hook, pattern: str) -> Credential:
-    """Returns the credential with which the hook reads the repositories of one of its patterns."""
+def stopped(access: AccessState, hook: Hook, now: datetime) -> dict[str, str]:
+    """Maps each pattern for which the hook reports nothing to the account that lacks the right.
+    Empty if the hook runs."""
+    found = {}
+    for pattern in hook.repos:
+        target = access.lists.id_of(pattern.removesuffix("/*"))
+        answer, account = _decide(access, _readers(access, hook, pattern), target, now)
+        if answer is not Ruling.ALLOWED:
+            found[pattern] = account
+    return found
+
+
+def _readers(
+    access: AccessState, hook: Hook, pattern: str, *, is_deleted: bool = False
+) -> Iterator[str]:
+    """Yields the accounts that must be able to read the repositories of a hook's pattern."""
     if not hook.owned:
-        return Credential(maker=hook.by)
+        yield hook.by
+        return
     owner = pattern.removesuffix("/*")
     is_personal = owner != pattern and isinstance(
         access.record(access.present_owner(owner)), User | Removed
     )
-    return Credential(maker=owner if is_personal else OPERATOR)
+    yield owner if is_personal else OPERATOR
+    # A deleted repository has no grants left, and an imported hook may name an unknown creator.
+    creator = access.present_owner(hook.by)
+    if has_left(access, creator) or (access.user(creator) and not is_deleted):
+        yield creator
 
 
-def stopped(access: AccessState, hook: Hook, now: datetime) -> dict[str, str]:
-    """Maps each pattern for which the hook reports nothing to the account that lacks the right.
-    Empty if the hook runs."""
-    readers = {pattern: reader_of(access, hook, pattern) for pattern in hook.repos}
-    return {
-        pattern: reader.maker
-        for pattern, reader in readers.items()
-        if decide(
-            access, reader, now, Right.READ, access.lists.id_of(pattern.removesuffix("/*"))
-        ).answer
-        is not Ruling.ALLOWED
-    }
+def _decide(
+    access: AccessState, readers: Iterable[str], target: RepoId, now: datetime
+) -> tuple[Ruling, str]:
+    """Returns the first refusal, with the account that it concerns."""
+    for account in readers:
+        answer = decide(access, Credential(maker=account), now, Right.READ, target).answer
+        if answer is not Ruling.ALLOWED:
+            return answer, account
+    return Ruling.ALLOWED, ""
 
 
 def administers(access: AccessState, who: Who, pattern: str) -> bool:

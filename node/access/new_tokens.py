@@ -3,11 +3,13 @@ A request that is refused does not affect the others."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import date, datetime, timedelta
 from itertools import islice
 from typing import Literal
 
 from node.access.edit import Changed, TokenExists, edited
+from node.access.expiry import WARNING_DAYS
+from node.access.makers import rotated_by
 from node.access.records import RecordRefused, check_level
 from node.access.state import AccessState
 from node.access.tokens import Token
@@ -41,7 +43,7 @@ class TokenRequest:
     If ``None``, a rotated token keeps its refs, and a new token is unrestricted."""
     default_lifetime: bool = False
     """Whether ``days`` was left at its default.
-    Such a request may not replace a token whose lifetime is in minutes."""
+    A rotated token then keeps its last day."""
     basis: str = ""
     """If set, the token of this name must be as the client has read it (``basis.py``)."""
 
@@ -62,17 +64,31 @@ def new_token(
     if wish.minutes is not None:
         expires_at = now.replace(microsecond=0) + timedelta(minutes=wish.minutes)
         ends = expires_at.date()
-    elif replaced and replaced.expires_at and wish.default_lifetime:
-        raise RecordRefused(
-            f"the token {wish.name} has a lifetime in minutes: "
-            "specify minutes or days for the new token"
-        )
+    elif replaced and wish.default_lifetime:
+        ends = _kept_end(wish.name, replaced, now)
+    if replaced and "/" in wish.holder:
+        maker = rotated_by(maker, replaced)
     may = wish.may or (replaced.may if replaced else "write")
     refs = replaced.refs if replaced and wish.refs is None and may != "read" else wish.refs or ()
     try:
         return Token(sha256, may, ends, maker, expires_at, refs)
     except ValueError as error:
         raise RecordRefused(str(error)) from error
+
+
+def _kept_end(name: str, old: Token, now: datetime) -> date | None:
+    """Returns the last day of a token that is rotated without a lifetime. If that day is near, the
+    caller probably expects a later one, so this raises ``RecordRefused``."""
+    if old.expires_at:
+        raise RecordRefused(
+            f"the token {name} has a lifetime in minutes: specify minutes or days for the new token"
+        )
+    if old.ends and (old.ends - now.date()).days < WARNING_DAYS:
+        raise RecordRefused(
+            f"the last day of the token {name} is {old.ends}: specify the lifetime of the new "
+            "token, for example with --days 30"
+        )
+    return old.ends
 
 
 def with_tokens(

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from node.access import parts
 from node.access.entries import Entries
 from node.access.records import Group, RepositoryRecord
-from node.access.rules import RIGHTS, Right, rights
+from node.access.rules import Right, allowed_by, rights
 from node.access.ssh_keys import Key
 from node.access.state import AccessState
 from node.access.terms import Term
@@ -115,26 +115,23 @@ def roles_of(
 ) -> Iterator[tuple[str, Holder]]:
     """Yields everyone with access and their positions, in this order: accounts, tokens, keys, jobs,
     the public."""
-    settings = access.named(access.lists.subject(repository))
+    subject = access.lists.subject(repository)
+    settings = access.named(subject)
 
     def credentials(
         held: Mapping[str, Token | Key], what: str, start: str
     ) -> Iterator[tuple[str, Holder]]:
         for name, each in parts.after(held, start):
-            if not each.ended(now):
-                yield (
-                    name,
-                    Holder(
-                        name,
-                        RIGHTS[each.may],
-                        f"{what}, for {' '.join(each.refs)}" if each.refs else what,
-                    ),
-                )
+            right, _ = allowed_by(access, subject, each)
+            if right and not each.ended(now):
+                reason = f"{what}, for {' '.join(each.refs)}" if each.refs else what
+                yield name, Holder(name, right, reason)
 
-    jobs = {
-        name: Holder(name, RIGHTS[job.may], f"CI job, by {job.issuer}")
-        for name, job in settings.jobs.items()
-    }
+    jobs = {}
+    for name, job in settings.jobs.items():
+        right, _ = allowed_by(access, subject, job)
+        if right:
+            jobs[name] = Holder(name, right, f"CI job, by {job.issuer}")
     sections: dict[str, Callable[[str], Iterator[tuple[str, Holder]]]] = {
         ACCOUNTS: partial(accounts_of, access, repository),
         "2": partial(credentials, settings.tokens, "repository token"),

@@ -14,9 +14,22 @@ from typing import NamedTuple
 from node.access import links
 from node.access.actors import Actor
 from node.access.hooks import OPERATOR, PREFIX
-from node.access.records import ACCESS_REPOSITORY, RESERVED, SYSTEM, Group, Name, keys_of, tokens_of
+from node.access.makers import Made
+from node.access.records import (
+    ACCESS_REPOSITORY,
+    RESERVED,
+    SYSTEM,
+    Group,
+    Name,
+    Removed,
+    User,
+    keys_of,
+    tag_of,
+    tokens_of,
+)
 from node.access.ssh_keys import Key
 from node.access.state import AccessState
+from node.access.terms import maker_of
 from node.access.tokens import Token, sha256_of
 from node.catalog.repositories import requested_name
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
@@ -278,13 +291,13 @@ def _holder_of_token(access: AccessState, sha256: str, now: datetime) -> Who:
         problem = "this token is unknown or was revoked: use another one"
         return Who("unknown", Right.NONE, problem=problem)
     holder, name, token = held
-    problem = _disabled(access, holder)
+    may, problem = allowed_by(access, holder, token)
     if token.ended(now):
         end = token.expires_at or token.ends
         problem = f"the token {holder}/{name} ended on {end}: use another one"
     return Who(
         name=f"{holder}/{name}",
-        may=Right.NONE if problem else RIGHTS[token.may],
+        may=Right.NONE if problem else may,
         holder=holder,
         ends=token.ends,
         problem=problem,
@@ -308,12 +321,12 @@ def _holder_of_key(access: AccessState, fingerprint: str, now: datetime) -> Who:
             problem = "is unknown or was removed: use another one"
         return Who("unknown", Right.NONE, problem=f"the key {fingerprint} {problem}", noun="key")
     holder, name, key = found[0]
-    problem = _disabled(access, holder)
+    may, problem = allowed_by(access, holder, key)
     if key.ended(now):
         problem = f"the key {holder}/{name} ended on {key.ends}: remove it, and use another one"
     return Who(
         name=f"{holder}/{name}",
-        may=Right.NONE if problem else RIGHTS[key.may],
+        may=Right.NONE if problem else may,
         holder=holder,
         ends=key.ends,
         problem=problem,
@@ -339,17 +352,52 @@ def _actor(access: AccessState, actor: str, expired: Token | Key | None) -> Who:
     problem = _disabled(access, holder)
     if problem:
         return Who(actor, Right.NONE, holder, problem=problem)
-    if expired and (user or "/" in holder):
-        return Who(actor, RIGHTS[expired.may], holder, refs=expired.refs)
-    found = tokens_of(record).get(name) or keys_of(record).get(name)
+    found: Made | None = expired if user or "/" in holder else None
+    found = found or tokens_of(record).get(name) or keys_of(record).get(name)
+    found = found or access.named(holder).jobs.get(name)
     if found:
-        return Who(actor, RIGHTS[found.may], holder, refs=found.refs)
-    job = access.named(holder).jobs.get(name)
-    if job:
-        return Who(actor, RIGHTS[job.may], holder)
+        may, problem = allowed_by(access, holder, found)
+        return Who(actor, may, holder, problem=problem, refs=getattr(found, "refs", ()))
     if user and name in user.links:
         return Who(actor, RIGHTS["all"], holder)
     return Who(actor, Right.NONE, problem=f"{actor} was revoked")
+
+
+def allowed_by(access: AccessState, holder: str, credential: Made) -> tuple[Right, str]:
+    """Returns the highest right that a credential allows, and the reason if that is none.
+
+    Its maker may know the secret. So it stops while the maker is disabled or removed, and the
+    credential of a repository allows no more than its maker may do there.
+    """
+    problem = _disabled(access, holder)
+    if problem:
+        return Right.NONE, problem
+    may = RIGHTS[credential.may]
+    maker = maker_of(credential)
+    if maker in ("", holder):
+        return may, ""
+    maker = access.present_owner(maker)
+    if has_left(access, maker):
+        may = Right.NONE
+    elif "/" in holder and access.user(maker):
+        may = min(may, _highest(access, maker, RepoId(holder)))
+    if may is Right.NONE:
+        return (
+            may,
+            f"this credential's creator, {maker}, has lost access: ask for a new one",
+        )
+    return may, ""
+
+
+def has_left(access: AccessState, account: str) -> bool:
+    """Whether an account is disabled or removed, or may be so because its record is unreadable."""
+    match access.record(account):
+        case User(disabled=disabled):
+            return disabled
+        case None:
+            return tag_of(account) in access.unreadable
+        case record:
+            return isinstance(record, Removed)
 
 
 def _disabled(access: AccessState, holder: str) -> str:
@@ -392,7 +440,7 @@ def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
             problem=problem,
         )
     jobs = [
-        Who(f"{name}/{label}", RIGHTS[job.may], name)
+        _job(access, name, label, job)
         for name in access.subject_holders(issuer, subject)
         for label, job in access.named(name).jobs.items()
         if (job.issuer, job.sub) == (issuer, subject) and job.claims.items() <= login.claims
@@ -405,6 +453,11 @@ def _signed_in(access: AccessState, login: Login, on: Name, shown: str) -> Who:
     return Who(
         "unknown", Right.NONE, problem=f"no account here has this login of {issuer}: {advice}"
     )
+
+
+def _job(access: AccessState, repository: str, label: str, job: Made) -> Who:
+    may, problem = allowed_by(access, repository, job)
+    return Who(f"{repository}/{label}", may, repository, problem=problem)
 
 
 # ---------------------------------------------------------------- decisions

@@ -44,7 +44,7 @@ Notes = Annotated[
     list[str],
     Default([]),
     (
-        "What has happened to the repository's wiki, and what has not. "
+        "What has happened to the repository's wiki, and what has stopped with a role. "
         "Present only if there is something to say."
     ),
 ]

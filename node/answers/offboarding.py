@@ -26,7 +26,7 @@ Kind = Literal[
 ]
 
 _EFFECT = {
-    "fate": "survives",
+    "fate": "stops",
     "kind": "token",
     "record": "alice/project",
     "name": "ci",
@@ -34,6 +34,8 @@ _EFFECT = {
     "command": "gitquorum token revoke ci --repo alice/project",
     "revocable": True,
     "transferable": True,
+    "needs_choice": True,
+    "exposure": "bob may still use the token ci of alice/project",
     "done": "",
 }
 
@@ -52,6 +54,12 @@ class Effect(TypedDict):
     command: Annotated[str, "The command that revokes only this item, if there is one."]
     revocable: bool
     transferable: bool
+    needs_choice: NotRequired[
+        Annotated[bool, "Whether the departure is refused until this is revoked or handed over."]
+    ]
+    exposure: NotRequired[
+        Annotated[str, "The access that a handover leaves to its creator. Empty if there is none."]
+    ]
     done: Annotated[str, "What this request did: revoked, handed over, or nothing."]
 
 
@@ -78,7 +86,7 @@ class DeparturePage(TypedDict):
 
 @example({"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]})
 class Leftover(TypedDict):
-    """What a removed account or group has left to revoke or hand over."""
+    """What an account or a group has left to revoke or hand over."""
 
     name: str
     count: Annotated[int, "There are at least this many effects."]
@@ -91,11 +99,23 @@ class Leftover(TypedDict):
 @example(
     {
         "removed": [{"name": "bob", "count": 1, "cluster_admin": "alice", "effects": [_EFFECT]}],
+        "disabled": [],
         "next": "Ym9i",
     }
 )
 class LeftoverPage(TypedDict):
-    """Removed names that have left something behind. A page may be empty although more follow."""
+    """Departed names that have left something behind. A page may be empty although more follow."""
 
     removed: list[Leftover]
+    disabled: NotRequired[
+        Annotated[list[Leftover], "Disabled accounts whose credentials or hooks have stopped."]
+    ]
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
+
+
+@example({"changes": [CHANGE], "next": None})
+class TrashRevocations(TypedDict):
+    """The credentials that were revoked in a page of the trash."""
+
+    changes: list[SettingChange]
+    next: Annotated[str | None, "Cursor of the next page."]

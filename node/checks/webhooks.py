@@ -42,8 +42,13 @@ def _secrets_readable(hooks: list[HookShown]) -> list[Check]:
     return []
 
 
+def _is_personal(hook: HookShown) -> bool:
+    """Whether the hook has only its creator's own repositories, so that nobody else misses it."""
+    return hook["owned"] and hook["repos"] == [f"{hook['by']}/*"]
+
+
 def _creators_present(hooks: list[HookShown]) -> list[Check]:
-    names = [each["name"] for each in hooks if each.get("stopped") and not each["owned"]]
+    names = [each["name"] for each in hooks if each.get("stopped") and not _is_personal(each)]
     if not names:
         return []
     fix = f"for each, run one of: gitquorum hook adopt {names[0]}; gitquorum hook remove {names[0]}"

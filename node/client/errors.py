@@ -27,3 +27,12 @@ class CommandError(Exception):
     def __init__(self, message: str, code: Exit = Exit.FAILED) -> None:
         super().__init__(message)
         self.code = code
+
+
+class ConsentNeeded(CommandError):
+    """A prompt got no answer. The message is followed by the command line with ``--yes``."""
+
+    def __init__(self, action: str) -> None:
+        super().__init__(
+            f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE
+        )

@@ -2,9 +2,9 @@
 (``node/access/edit.py``)."""
 
 import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, NamedTuple, TypeVar, cast
 from urllib.parse import quote
 
 from node.access.basis import basis_of
@@ -193,44 +193,65 @@ def _length(value: object) -> int:
     return len(json.dumps(value).encode())
 
 
-def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
-    """Finds the valid tokens, keys and CI jobs that an account or token has created. Also returns
-    lines that describe them.
+class Kept(NamedTuple):
+    """A token, a key or a CI job, by the record and the field that keep it."""
 
-    The account's own tokens are omitted. If the lookup fails, the lines report the error, so that a
-    revocation can go ahead."""
+    holder: str
+    field: str
+    label: str
+
+    @property
+    def kind(self) -> str:
+        return self.field.removesuffix("s")
+
+    @property
+    def shown(self) -> dict[str, str]:
+        return {
+            self.kind: self.label,
+            "repository" if "/" in self.holder else "account": self.holder,
+        }
+
+    @property
+    def command(self) -> str:
+        """The command that revokes it."""
+        if self.field == "jobs":
+            return f"gitquorum repo job {self.holder} {self.label} --off"
+        verb = "token revoke" if self.field == "tokens" else "key remove"
+        option = "--repo" if "/" in self.holder else "--user"
+        return f"gitquorum {verb} {self.label} {option} {self.holder}"
+
+
+def created_by(everything: Mapping[str, ShownRecord], who: str) -> list[Kept]:
+    """Returns the tokens, keys and CI jobs that an account or a token has created, except for the
+    account's own."""
+    renames = renames_in(everything)
+    return [
+        Kept(name, field, label)
+        for name, each in everything.items()
+        if name != who
+        for field in ("tokens", "keys", "jobs")
+        for label, held in cast("dict[str, Any]", each).get(field, {}).items()
+        if _is_by(held, who, renames)
+    ]
+
+
+def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
+    """Looks up ``created_by``, and also returns lines that describe the credentials. If the lookup
+    fails, the lines report the error, so that a revocation can go ahead."""
     try:
-        everything = records(url)
+        found = created_by(records(url), who)
     except (CommandError, NodeSilent) as error:
         return [], [f"cannot list the tokens that {who} created for others: {error}"]
-    found = []
-    commands = []
-    renames = renames_in(everything)
-    for name, each in everything.items():
-        if name == who:
-            continue
-        option, what = ("--repo", "repository") if "/" in name else ("--user", "account")
-        for label, token in each.get("tokens", {}).items():
-            if _is_by(token, who, renames):
-                found.append({"token": label, what: name})
-                commands.append(f"  gitquorum token revoke {label} {option} {name}")
-        for label, key in each.get("keys", {}).items():
-            if _is_by(key, who, renames):
-                found.append({"key": label, what: name})
-                commands.append(f"  gitquorum key remove {label} {option} {name}")
-        for label, job in each.get("jobs", {}).items():
-            if _is_by(job, who, renames):
-                found.append({"job": label, what: name})
-                commands.append(f"  gitquorum repo job {name} {label} --off")
     if not found:
         return [], []
     heading = f"{who} created these credentials, which are still valid; to revoke them:"
-    return found, [heading, *commands]
+    return [each.shown for each in found], [heading, *(f"  {each.command}" for each in found)]
 
 
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
-    """A credential has the name that its creator had at the time."""
-    account, _, label = held.get("by", "").rpartition("/")
+    """A credential has the name that its creator had at the time (``access/makers.py``)."""
+    actor = held.get("by", "").partition("+")[0]
+    account, _, label = actor.rpartition("/")
     present = renames.get(account, account)
     return who in (present, f"{present}/{label}")
 
@@ -292,9 +313,12 @@ def applied(
     wikis: bool = True,
     basis: str = "",
     key: str = "",
+    settles_later: bool = False,
 ) -> AccessChanged:
-    """Like ``change``, but returns the answer.
-    It lacks ``changes`` if the node is old, or the outcome had to be looked up."""
+    """Like ``change``, but returns the answer. With ``settles_later``, an account is disabled or
+    removed although others may depend on what it has created.
+
+    The answer lacks ``changes`` if the node is old, or the outcome had to be looked up."""
     attempt = partial(
         write,
         url,
@@ -305,18 +329,26 @@ def applied(
         basis=basis,
         key=key,
     )
+    options = [] if wikis else ["wikis=false"]
+    if settles_later:
+        options.append("settle_later=true")
     try:
-        answer = attempt("/access" if wikis else "/access?wikis=false")
+        answer = attempt(_with_query(options))
     except Outdated as error:
         raise Outdated(f"{failed}: {error}") from error
-    # Nodes up to 0.5.0 refuse the parameter.
-    if not wikis and answer.problem.get("type") == "/problems/invalid-request":
-        answer = attempt("/access")
+    # Nodes up to 0.9.0 refuse ``settle_later``, and those up to 0.5.0 also ``wikis``.
+    while options and answer.problem.get("type") == "/problems/invalid-request":
+        options.pop()
+        answer = attempt(_with_query(options))
     if answer.status == 404:
         raise CommandError(
             f"{failed}: there is no such repository, or you may not read it", Exit.NOT_FOUND
         )
     return settled(answer, failed, AccessChanged)
+
+
+def _with_query(options: Sequence[str]) -> str:
+    return f"/access?{'&'.join(options)}" if options else "/access"
 
 
 def check_kind(url: str, name: str, kind: str) -> None:

@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.client import proxy, store, trust
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.client.rest import first_alive
 from node.client.urls import node_url
 from node.command.credential_store import CredentialStore
@@ -288,6 +288,4 @@ def _prompt(question: str, action: str) -> bool:
     try:
         return typer.confirm(printable_lines(question), err=True)
     except typer.Abort as error:
-        raise CommandError(
-            f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE
-        ) from error
+        raise ConsentNeeded(action) from error

@@ -131,6 +131,7 @@ TABLE = {
     ("GET", "/access/log"): ANYBODY,
     ("PATCH", "/access"): ANYBODY,
     ("POST", "/tokens"): ANYBODY,
+    ("POST", "/-/trash/revocations"): ROOTS,
     ("GET", "/-/departures"): ROOTS,
     ("GET", "/-/departures/{owner}"): ROOTS,
     ("POST", "/-/departures/{owner}"): ROOTS,

@@ -38,16 +38,22 @@ async def edit(
 
 
 async def grant(req: ApiRequest, holder: str, default: str) -> None:
-    """Grants the requested permission.
+    """Grants the requested permission. Without one, an existing grant stays as it is.
     ``triage`` and ``maintain`` are refused, because no gitquorum role matches them."""
-    permission = fixed.decode(req, _Grant, {}).permission or default
+    asked = fixed.decode(req, _Grant, {}).permission
+    permission = asked or default
     roles = [role for role, name in PERMISSIONS.items() if permission in (role, name)]
     if not roles:
         raise fixed.invalid(
             "Invalid permission: must be pull, push or admin. There are no triage, "
             "maintain or custom roles."
         )
-    await edit(req, {"grants": {holder: roles[0]}})
+
+    def patch_of(record: Record | None) -> Json:
+        present = req.access_state.role_among(getattr(record, "grants", {}), holder)
+        return {"grants": {holder: present if present and not asked else roles[0]}}
+
+    await edit(req, patch_of)
 
 
 async def committed(req: ApiRequest, outcome: Outcome | None) -> None:

@@ -69,8 +69,8 @@ async def adopt(req: PageRequest, fields: Fields) -> None:
     name = fields.get("name", "")
     hook_name(name)
     message = (
-        "The webhook then belongs to its repositories, "
-        "and reports their pushes even if its creator has no access."
+        "You then count as its creator. It keeps sending events to the address that its present "
+        "creator chose, even if that account has no access."
     )
     forms.confirm(req, fields, f"Adopt the webhook {name}", message)
     forms.check(req, await req.service.hooks.adopt(req.by, name))

@@ -17,13 +17,15 @@ PAGES_MAX = 20
 
 
 async def disable(req: PageRequest, fields: Fields) -> None:
-    """Locks the account out before it revokes anything, unless that would lock out the viewer."""
+    """Locks the account out before it revokes anything, unless that would lock out the viewer.
+    A handover comes first, so that nothing that is kept stops in between."""
     departure = await _confirmed(
         req, fields, "Its tokens, keys and logins stop working until it is enabled again."
     )
-    if is_own := departure.name == req.who.holder:
+    is_own = departure.name == req.who.holder
+    if is_own or departure.successor:
         await _settle(req, departure)
-    await forms.edit(req, {"disabled": True})
+    await _apply(req, departure, {"disabled": True})
     if not is_own:
         await _settle(req, departure)
 
@@ -35,7 +37,7 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
     departure = await _confirmed(req, fields, "The name can never be used again.")
     listing = req.here.rpartition("/")[0]
     await _settle(req, departure)
-    await forms.edit(req, None)
+    await _apply(req, departure, None)
     try:
         with forms.refusals(req):
             if departure.name != req.who.holder:
@@ -45,10 +47,17 @@ async def remove(req: PageRequest, fields: Fields) -> Response:
     return forms.redirect(f"{listing}?done=remove")
 
 
+async def _apply(req: PageRequest, departure: OffboardingRequest, patch: object) -> None:
+    done = await req.service.edits.apply(
+        req.by, {departure.name: patch}, settles_later=departure.settles
+    )
+    forms.check(req, done.outcome)
+
+
 async def _confirmed(req: PageRequest, fields: Fields, message: str) -> OffboardingRequest:
     """Returns what the user has confirmed. A handover widens access, so it needs the token again.
     If the user has chosen another successor than the page was made for, it is shown again with what
-    that account would gain."""
+    that account would gain. It is also shown again if a choice is needed, and missing."""
     name = req.parts["name"]
     action = fields["do"]
     successor = fields.get("successor", "").strip().lower()
@@ -68,7 +77,10 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
             changes |= dict.fromkeys(
                 sentence_of(each) for each in page.changes if each.record != name
             )
-    if successor and fields.get("previewed", successor) != successor:
+    needs_choice = any(each.needs_choice for each in effects)
+    lacks_choice = needs_choice and not departure.settles and "sure" in fields
+    is_unseen = successor and fields.get("previewed", successor) != successor
+    if lacks_choice or is_unseen:
         fields = {field: value for field, value in fields.items() if field != "sure"}
     if name == req.who.holder:
         message += " This is your own account, so you will lose access to this page."
@@ -76,6 +88,9 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
         "headings": HEADINGS,
         "effects": effects,
         "changes": changes,
+        "needs_choice": needs_choice,
+        "lacks_choice": lacks_choice,
+        "exposures": [each.exposure for each in effects if each.exposure and each.handover],
         "previewed": successor,
         "rest": cursor and f"{_command(req, departure)} --dry-run",
         "asked": ("revoke", "successor", "previewed"),
@@ -89,7 +104,7 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
 
 
 async def _settle(req: PageRequest, departure: OffboardingRequest) -> None:
-    cursor: str | None = "" if departure.revoke or departure.successor else None
+    cursor: str | None = "" if departure.settles else None
     for _ in range(PAGES_MAX):
         if cursor is not None:
             cursor = (await req.service.offboarding.settle(req.by, departure, cursor)).next

@@ -46,7 +46,7 @@ _FLAGS = {
     "enable": (
         {"disabled": False},
         "Enable {}",
-        "The account's tokens, keys and logins work again.",
+        "Its tokens, keys and logins work again, and so does what it created, unless revoked.",
         True,
     ),
 }

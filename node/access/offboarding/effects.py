@@ -41,15 +41,20 @@ class Effect:
     trashed: RepoId | None = None
     """The ID of a repository in the trash.
     If it is set, the patches apply to the settings that its listing has saved."""
+    needs_choice: bool = False
+    """Whether the departure is refused until this is revoked or handed over."""
+    exposure: str = ""
+    """The access that a handover leaves to the person who has created this."""
+    obstacle: str = ""
+    """What the successor lacks to keep this working."""
 
     @property
     def revocable(self) -> bool:
         return bool(self.revocation or self.lock)
 
     def remedy(self, *, revoke: bool, hand_over: bool) -> Literal["revoked", "handed over"] | None:
-        """Chooses the remedy. If both are wanted, a hook is handed over, but a credential is
-        revoked, as it is a secret."""
-        if revoke and self.revocable and not (hand_over and self.handover and self.kind == "hook"):
+        """Chooses the remedy. If both are wanted, only what cannot be revoked is handed over."""
+        if revoke and self.revocable:
             return "revoked"
         return "handed over" if hand_over and self.handover else None
 

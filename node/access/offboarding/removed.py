@@ -32,6 +32,11 @@ def removed_names(access: AccessState, after: str = "") -> Iterator[str]:
     )
 
 
+def account_names(access: AccessState, after: str = "") -> Iterator[str]:
+    """Yields the names of all accounts and tombstones, in order."""
+    return merge(*(access.names(Term.KIND, kind, after) for kind in ("user", "removed")))
+
+
 def without_removed(access: AccessState, shown: Mapping[str, Any]) -> dict[str, Any]:
     """Takes removed names out of the members and grants of a record, which is given as JSON."""
     result = dict(shown)

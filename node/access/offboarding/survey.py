@@ -5,7 +5,7 @@ positions, and can resume after any of them. The caller can therefore stop or pa
 effects of a position may be empty.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from datetime import datetime
 from functools import cached_property
 from heapq import merge
@@ -16,35 +16,29 @@ from typing import Any
 from msgspec.structs import replace
 
 from node.access import hook_rights, parts
-from node.access.entries import inline
-from node.access.hooks import OPERATOR, Hook, short_name
-from node.access.offboarding.effects import Effect, Patch
+from node.access.offboarding.created import Created, weakened
+from node.access.offboarding.credentials import Creations, Found, TrashSearch, no_trash
+from node.access.offboarding.effects import Effect
 from node.access.offboarding.remaining import Remaining
 from node.access.protect import ALWAYS
 from node.access.records import (
     NAME_LISTS,
     ROLES,
     Group,
-    Job,
     Protection,
     Record,
     Removed,
-    RepositoryRecord,
     User,
     encode,
-    keys_of,
     protect_of,
     tag_of,
     tokens_of,
 )
 from node.access.ref_patterns import lookup
-from node.access.rules import Right, rights
-from node.access.ssh_keys import Key
+from node.access.rules import Right
 from node.access.state import AccessState
-from node.access.terms import Term, maker_of
-from node.access.tokens import Token
-from node.answers.offboarding import Fate, Kind
-from node.protocol.features import Feature
+from node.access.terms import Term
+from node.answers.offboarding import Kind
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
@@ -54,17 +48,10 @@ _Lists = Mapping[tuple[str, str, str], tuple[str, ...]]
 
 _VERBS = {"reporters": "report statuses", "approvers": "approve", "skip_review": "skip review"}
 
-_CREDENTIALS: Mapping[type, tuple[Kind, str, str]] = {
-    Token: ("token", "tokens", "token"),
-    Key: ("key", "keys", "SSH key"),
-    Job: ("job", "jobs", "CI job"),
-}
-"""The kind, the record's field and the noun of each type of credential."""
-
 
 class Survey:
     """``successor`` is the account that the effects' handovers go to.
-    They must not be applied if it is empty."""
+    They must not be applied if it is empty. ``caller`` is the name of the credential that asks."""
 
     def __init__(
         self,
@@ -75,13 +62,14 @@ class Survey:
         *,
         removing: bool,
         successor: str = "",
+        caller: str = "",
+        trash: TrashSearch = no_trash,
     ) -> None:
         self.access = access
         self.name = name
         self.record = access.record(name)
         self.removing = removing
         self._now = now
-        self._level = level
         self._successor = successor
 
         left: Record = Removed()
@@ -93,6 +81,19 @@ class Survey:
         self._remaining = Remaining(self._after)
         self.names = tuple(access.names_of(name))
         """Its present and former names, by which other records and locks may refer to it."""
+        self._creations = Creations(access, name, trash)
+        self._created = Created(
+            access=access,
+            after=self._after,
+            name=name,
+            now=now,
+            level=level,
+            removing=removing,
+            trash=trash,
+            caller=caller,
+            successor=successor,
+            successor_right=self._successor_right,
+        )
 
     # ------------------------------------------------------------ its own record
 
@@ -142,85 +143,19 @@ class Survey:
 
     def created(self, after: str) -> Section:
         """The tokens, keys and CI jobs that the account has created for others."""
-        for holder in _merged(self.access.names(Term.MAKER, name, after) for name in self.names):
-            yield holder, self._credentials(holder, self.access.record(holder))
+        return self._of_credentials(self._creations.in_records(after))
 
-    def created_in_trash(self, repository: RepoId) -> list[Effect]:
-        """Like ``created``, for one repository in the trash."""
-        name = self.access.lists.name_of(repository)
-        return self._credentials(name.lower(), saved_settings(self.access, repository), repository)
+    def created_in_trash(self, after: str) -> Section:
+        """Like ``created``, for the repositories in the trash."""
+        return self._of_credentials(self._creations.in_trash(after))
 
-    def created_in_parts(self, after: str, in_trash: Callable[[str], Iterable[RepoId]]) -> Section:
-        """Like ``created``, for the holders of many tokens.
-        ``in_trash`` finds the deleted repository that has a part."""
-        positions = (self.access.names(Term.MAKER_ENTRY, name, after) for name in self.names)
-        for position in _merged(positions):
-            part, _, label = position.partition("/")
-            effects: list[Effect] = []
-            holder = self.access.holder_of(part)
-            if holder:
-                token = tokens_of(holder.value).get(label)
-                if token:
-                    effects += self._credential(holder.name, label, token)
-            else:
-                for repository in in_trash(part):
-                    token = tokens_of(saved_settings(self.access, repository)).get(label)
-                    if token:
-                        name = self.access.lists.name_of(repository).lower()
-                        effects += self._credential(name, label, token, repository)
-            yield position, effects
+    def created_in_parts(self, after: str) -> Section:
+        """Like ``created``, for the holders of many tokens."""
+        return self._of_credentials(self._creations.in_parts(after))
 
-    def _credentials(
-        self, holder: str, record: Record | None, trashed: RepoId | None = None
-    ) -> list[Effect]:
-        held: dict[str, Token | Key | Job] = {
-            **inline(tokens_of(record)),
-            **keys_of(record),
-            **getattr(record, "jobs", {}),
-        }
-        return [
-            effect
-            for label, each in sorted(held.items())
-            for effect in self._credential(holder, label, each, trashed)
-        ]
-
-    def _credential(
-        self, holder: str, label: str, held: Token | Key | Job, trashed: RepoId | None = None
-    ) -> Iterator[Effect]:
-        if holder == self.name or maker_of(held) not in self.names:
-            return
-        if not isinstance(held, Job) and held.ended(self._now):
-            return
-
-        kind, field, noun = _CREDENTIALS[type(held)]
-        option = f"--{'repo' if '/' in holder else 'user'} {holder}"
-        command = {
-            "token": f"gitquorum token revoke {quote(label)} {option}",
-            "key": f"gitquorum key remove {label} {option}",
-            "job": f"gitquorum repo job {holder} {label} --off",
-        }[kind]
-        text = f"the {noun} {label} of {holder}, which {self.name} created"
-        if held.may == "all":
-            text += ", and which may have created other tokens"
-        if trashed:
-            command = ""
-            which = (
-                "the repository" if trashed == holder else f"the repository with the ID {trashed}"
-            )
-            text += f"; it works again if {which} leaves the trash"
-        record = trashed or holder
-        heir = {"by": f"{self._successor}/from-{self.name}"}
-        yield Effect(
-            fate="survives",
-            kind=kind,
-            record=holder,
-            name=label,
-            text=text,
-            command=command,
-            revocation={record: {field: {label: None}}},
-            handover={record: {field: {label: heir}}},
-            trashed=trashed,
-        )
+    def _of_credentials(self, found: Found) -> Section:
+        for position, held in found:
+            yield position, [effect for each in held for effect in self._created.credential(each)]
 
     def hooks(self, after: str) -> Section:
         """The webhooks that the account has created, and those for all repositories of the account
@@ -229,63 +164,7 @@ class Survey:
         owned = (self.access.names(Term.HOOK_PATTERN, f"{name}/*", after) for name in self.names)
         for name in _merged([*made, *owned]):
             hook = self.access.hook(name)
-            yield name, [self._hook(name, hook)] if hook and not hook.ended else []
-
-    def _hook(self, name: str, hook: Hook) -> Effect:
-        short = short_name(name)
-        own = {f"{each}/*" for each in self.names}
-        stopped = own.intersection(hook.repos).union(
-            hook_rights.stopped(self._after, hook, self._now)
-        )
-        fate: Fate = "stops" if stopped else "survives"
-        patterns = ", ".join(sorted(stopped) or hook.repos) or "deleted repositories"
-        text = f"the {hook.noun} {short} to {hook.shown_url}, for {patterns}"
-        is_maker = hook.by in self.names
-        serves_others = not (hook.repos and own.issuperset(hook.repos))
-        if is_maker:
-            text += f", which {self.name} created"
-        surviving = [each for each in hook.repos if each not in stopped]
-        if is_maker and hook.is_mirror and not stopped:
-            text += f"; if its token is theirs, replace it: gitquorum push-mirror token {short}"
-        if stopped and surviving:
-            text += f"; it survives for {', '.join(surviving)}"
-
-        revocation: Patch | None = None
-        ends_with_owner = self.removing and not serves_others
-        if ends_with_owner or (is_maker and (self.removing or surviving)):
-            revocation = {name: None}
-
-        handover: Patch | None = None
-        can_be_owned = Feature.OWNED_HOOKS.allowed_at(self._level)
-        if self._has_lapsed(hook):
-            text += f"; only gitquorum hook adopt {short} resumes it"
-            if not can_be_owned:
-                text += ", once the upgrade is finalized"
-        elif serves_others and (is_maker or stopped - own):
-            ownership = {"owned": True} if can_be_owned else {}
-            handover = {name: {"by": self._successor, **ownership}}
-        command = "push-mirror" if hook.is_mirror else "hook"
-        return Effect(
-            fate=fate,
-            kind="hook",
-            record=name,
-            name="",
-            text=text,
-            command=f"gitquorum {command} remove {short}" if revocation else "",
-            revocation=revocation,
-            handover=handover,
-        )
-
-    def _has_lapsed(self, hook: Hook) -> bool:
-        """Whether the hook reads as an account that has no role left on one of its patterns. A
-        handover would resume its events, to a receiver which that account has chosen."""
-        access = self.access
-        creator = self.access.present_owner(hook.by)
-        if hook.owned or creator == OPERATOR:
-            return False
-        return not all(
-            any(rights(access, creator, RepoId(each.removesuffix("/*")))) for each in hook.repos
-        )
+            yield name, [self._created.hook(name, hook)] if hook and not hook.ended else []
 
     # ------------------------------------------------------------ groups and repositories
 
@@ -359,15 +238,12 @@ class Survey:
             text = f"the repository {name}"
             if settings.visibility != "private":
                 text += f", which stays {settings.visibility}"
-            text += ", with its grants and credentials"
+            text += ", with its grants"
             yield Effect("survives", "repository", name, "", text)
         if isinstance(self.record, Group):
+            yield from weakened(self.access, self._after, name, self._now)
             yield from self._hooks_of_members(name)
-        through_group = owner in self._without_admin or any(
-            self.access.role_among(settings.grants, each) == "admin" for each in self._emptied
-        )
-        was_admin = owner in self.names or role == "admin" or through_group
-        if was_admin and not self._remaining.repository_has_admin(name):
+        if self._loses_last_admin(name):
             if owner in self._without_admin:
                 handover = {owner: {"members": {self._successor: "admin"}}}
             else:
@@ -375,14 +251,21 @@ class Survey:
             text = f"the repository {name} has no admin left"
             yield Effect("unusable", "repository", name, "", text, handover=handover)
 
+    def _loses_last_admin(self, repository: str) -> bool:
+        grants = self.access.named(repository).grants
+        owner = self.access.present_owner(repository.partition("/")[0])
+        holders = (self.name, *self._emptied)
+        is_granted = any(self.access.role_among(grants, each) == "admin" for each in holders)
+        was_admin = owner in self.names or owner in self._without_admin or is_granted
+        return was_admin and not self._remaining.repository_has_admin(repository)
+
     def _hooks_of_members(self, repository: str) -> Iterator[Effect]:
-        """The hooks that read as their creator, who can read the repository only as a member of the
-        group."""
+        """The hooks whose creator can read the repository only as a member of the group."""
         for name, hook in hook_rights.of_pattern(self.access, repository):
             before = hook_rights.stopped(self.access, hook, self._now).keys()
             after = hook_rights.stopped(self._after, hook, self._now).keys()
             if repository == min(after - before, default="") and f"{self.name}/*" not in hook.repos:
-                yield self._hook(name, hook)
+                yield self._created.hook(name, hook)
 
     def _rules(self, record: str) -> Iterator[Effect]:
         """A push must satisfy each rule together with all rules whose patterns cover that rule's
@@ -499,8 +382,7 @@ class Survey:
         """The successor's right once it has become the admin of whatever has none."""
         if self.access.present_owner(record.partition("/")[0]) in self._without_admin:
             return Right.ADMIN
-        effects = self._repository(record) if "/" in record else ()
-        if any(each.kind == "repository" and each.handover for each in effects):
+        if "/" in record and self._loses_last_admin(record):
             return Right.ADMIN
         return self._remaining.right(self._successor, record)
 
@@ -518,14 +400,6 @@ class Survey:
         command = f"gitquorum lfs unlock {name} {separator}{quote(lock.path)}"
         text = f"the lock on {lock.path} in {name}"
         return Effect("survives", "lock", name, lock.path, text, command, lock=(repository, lock))
-
-
-def saved_settings(access: AccessState, repository: RepoId) -> RepositoryRecord | None:
-    """Returns the settings that an undelete would restore, if the repository is in the trash."""
-    listing = access.lists.get(repository)
-    if listing and listing.state == "trash" and listing.settings:
-        return access.bound(listing.settings)
-    return None
 
 
 def _merged(names: Iterable[Iterable[str]]) -> Iterator[str]:

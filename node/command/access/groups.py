@@ -13,6 +13,7 @@ import typer
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import applied, change, check_kind, followed, owned_by, owner_name, records
+from node.client.writes import show_notes
 from node.command.options import NodeUrl
 from node.command.output import Output, table
 from node.command.previews import show_replaced
@@ -135,6 +136,7 @@ def set_member(url: NodeUrl, name: Name, account: Account, role: Role, output: O
     )
     changed = bool(answer.get("changed"))
     show_replaced(answer, output)
+    show_notes(answer, output)
     if wanted is None and not changed:
         output.warning(
             f"{account} was not a member of {group}; check the spelling with: {LIST_COMMAND}"

@@ -14,7 +14,7 @@ from node.command.options import Confirm, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
 from node.command.previews import review
 
-_ADD_HINT = "to keep the job's other restrictions, use --add"
+_ADD_HINT = "to keep the job's other claims, use --add"
 
 
 def job(
@@ -44,7 +44,7 @@ def job(
     add: Annotated[
         bool,
         typer.Option(
-            "--add", help="Keep the job's other claims, and keep a read-only job read-only."
+            "--add", help="Add the claims to the job's others, instead of replacing them."
         ),
     ] = False,
     off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
@@ -52,7 +52,7 @@ def job(
 ) -> None:
     """Give a CI job access to a repository through its OIDC identity.
 
-    Without --add, this replaces a job of the same name."""
+    An existing job stays read-only, and keeps its claims unless you give others."""
     if add and (off or job is None):
         raise CommandError("--add needs a job, and cannot be used with --off", Exit.USAGE)
     if job is None:
@@ -150,8 +150,10 @@ def _set(
 def _entry(present: ShownJob | None, wanted: Patch | None, *, add: bool) -> Patch | None:
     if not (present and wanted):
         return wanted
-    if add:
-        return wanted | {"may": "read"} if present.get("may") == "read" else wanted
+    if present.get("may") == "read":
+        wanted = wanted | {"may": "read"}
+    if add or not wanted["claims"]:
+        return wanted
     # Null deletes the old claims.
     return wanted | {"claims": dict.fromkeys(present.get("claims", {})) | wanted["claims"]}
 

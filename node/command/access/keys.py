@@ -13,7 +13,7 @@ import typer
 from node.access.protect import full_pattern
 from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.answers.nodes import Pulse, TimeBounds
-from node.answers.records import ShownRecord
+from node.answers.records import ShownKey, ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change, change_record, record
 from node.client.rest import get, refuse
@@ -80,9 +80,10 @@ def add(
     ] = None,
     refs: Refs = None,
 ) -> None:
-    """Add a public key. It works on every node at once."""
+    """Add a public key. It works on every node at once.
+
+    Adding a key again under its name changes only the limits that you give."""
     name = name or re.sub(r"[^a-z0-9_-]+", "-", file.stem.lower()).strip("_-") or "ssh"
-    may = "read" if read_only else "write"
     try:
         check_token_name(name)
     except NameRefused as error:
@@ -90,25 +91,35 @@ def add(
             f"--name {name!r}: {str(error).replace('token', 'key')}", Exit.USAGE
         ) from error
     ends = days and _last_day(url, days)
-    refs = list(map(full_pattern, refs or ()))
+    patterns = list(map(full_pattern, refs or ()))
+    entry: Patch = {}
 
     def patch_of(held: ShownRecord) -> Patch:
         if name in held.get("tokens", {}):
             raise CommandError(
                 f"{holder.name} already has a token named {name}: choose another --name"
             )
-        # The same key may be added again under its name, to change its rights or expiry.
         same_name = held.get("keys", {}).get(name)
         if same_name and same_name["key"].split()[:2] != key.split():
             advice = f"choose another --name, or run: gitquorum key remove {name}{holder.option}"
             raise CommandError(f"{holder.name} has a key {name} already: {advice}")
-        return {"keys": {name: {"key": key, "may": may, "ends": ends, "refs": refs or None}}}
+        old = same_name or ShownKey(key=key)
+        entry.update(
+            key=key,
+            may="read" if read_only else old.get("may", "write"),
+            ends=ends or old.get("ends"),
+            refs=patterns or (None if read_only else old.get("refs")),
+        )
+        return {"keys": {name: entry}}
 
     failed = f"{holder.name} has no new key"
     check_with = f"gitquorum key list{holder.option}"
     change_record(
         url, holder.name, lambda: record(url, holder.name), patch_of, failed, check_with=check_with
     )
+    may = entry["may"]
+    ends = entry["ends"]
+    refs = entry["refs"]
     result: dict[str, object] = {
         "key": name,
         "holder": holder.name,

@@ -28,6 +28,7 @@ PAGES_BEFORE_LOCKOUT = 10
 """Further effects are listed after the account is disabled, so that a long list does not delay
 that."""
 SETTLE_TIMEOUT_S = 120.0
+CREDENTIAL_KINDS = ("token", "key", "job")
 
 Account = Annotated[str, typer.Argument(help="Name of the account.", metavar="NAME")]
 GroupName = Annotated[str, typer.Argument(help="Name of the group.", metavar="GROUP")]
@@ -53,16 +54,16 @@ def _choices(
         bool,
         typer.Option(
             "--revoke",
-            help="Also remove the credentials, webhooks and locks that would otherwise remain.",
+            help="Revoke the credentials, webhooks and mirrors that it created, and its locks.",
         ),
     ] = False,
     hand_over: Annotated[
         str | None,
         typer.Option(
             help=(
-                "Let this account take over the webhooks, and whatever would be left without an "
-                "admin or a pusher. Without --revoke, it takes over the remaining credentials "
-                "too."
+                "Let this account take over whatever would be left without an admin or a pusher. "
+                "Without --revoke, the credentials, webhooks and mirrors keep working too, "
+                "although their creator may still know the secrets and own the targets."
             ),
             metavar="ACCOUNT",
         ),
@@ -75,8 +76,17 @@ Chosen = Annotated[Choices, From(_choices)]
 AskToRemove = Annotated[Question, always_ask("remove")]
 
 
-def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: Confirm) -> None:
-    """Disable an account. First shows what will stop working and what will remain."""
+def disable(
+    url: NodeUrl,
+    name: Account,
+    output: Output,
+    choices: Chosen,
+    confirm: Confirm,
+    ask: Annotated[Question, always_ask("revoke them")],
+) -> None:
+    """Disable an account. First shows what will stop working and what will remain.
+
+    If it has created credentials, webhooks or mirrors for others, add --revoke or --hand-over."""
     leaving = _Departure(url, owner_name(name), "user", "disable", choices, output)
     account = leaving.name
     pages = leaving.pages()
@@ -89,10 +99,16 @@ def disable(url: NodeUrl, name: Account, output: Output, choices: Chosen, confir
     if choices.dry_run:
         leaving.report({"account": account, "disabled": False}, "nothing was changed")
         return
-    confirm(f"Disable {account}?")
+    leaving.require_choice(f"{account} was not disabled")
+    derived = leaving.derived if choices.revoke else 0
+    if not derived:
+        confirm(f"Disable {account}?")
+    elif not ask(f"Disable {account}, and also revoke {derived:,} derived credentials?"):
+        raise CommandError(f"{account} was not disabled")
     is_own = leaving.is_own()
-    if is_own:
-        leaving.settle()
+    # A handover comes first, so that nothing that is kept stops in between.
+    if is_own or choices.successor:
+        leaving.settle(f"{account} is not locked out, and ")
     leaving.change({"disabled": True}, f"{account} is not locked out")
     if not is_own:
         rest = list(pages)
@@ -152,6 +168,7 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     if was_removed:
         question = f"Settle what {name} has left?"
     else:
+        leaving.require_choice(f"{name} was not removed")
         question = f"Remove the {noun} {name}? The name cannot be reused."
     if not confirm(question):
         raise CommandError("nothing was changed" if was_removed else f"{name} was not removed")
@@ -228,6 +245,9 @@ class _Departure:
                 lines.append(f"  {printable(effect['text'])}")
                 if effect["command"]:
                     lines.append(f"      {printable(effect['command'])}")
+        if self.choices.successor:
+            kept = (each for each in effects if not (self.choices.revoke and each["revocable"]))
+            lines += _exposures("After the handover:", kept)
         if pages and not effects:
             lines.append(f"nothing depends on {self.name}")
         planned = _by_text(each for page in pages for each in page.get("changes", ()))
@@ -243,6 +263,29 @@ class _Departure:
         elif lines and not self._output.as_json:
             self._output.result(None, "\n".join(lines))
 
+    def require_choice(self, failed: str) -> None:
+        """The node would refuse too, but only after the user has confirmed."""
+        effects = [each for each in self._effects.values() if each.get("needs_choice")]
+        if self.choices.settles or not effects:
+            return
+        command = self._command + (" --yes" if self._action == "remove" else "")
+        lines = [
+            f"{failed}, because others may depend on what {self.name} created; choose one:",
+            f"  {command} --revoke",
+            f"  {command} --hand-over ACCOUNT",
+            *_exposures("After a handover:", effects),
+        ]
+        raise CommandError("\n".join(lines), Exit.USAGE)
+
+    @property
+    def derived(self) -> int:
+        """The number of credentials that others may have created, with tokens from the account."""
+        return sum(
+            each["kind"] in CREDENTIAL_KINDS and each["fate"] == "survives"
+            for each in self._effects.values()
+            if "needs_choice" in each
+        )
+
     def _listed(self, heading: str, changes: dict[str, SettingChange]) -> list[str]:
         """Omits the departing record itself, for which the effects and the outcome speak."""
         lines = [
@@ -255,7 +298,11 @@ class _Departure:
     def change(self, fields: Patch | None, failed: str) -> bool:
         """Disables or removes, and returns whether that has changed anything."""
         answer = applied(
-            self.url, {self.name: fields}, failed, check_with=f"gitquorum {self.kind} list"
+            self.url,
+            {self.name: fields},
+            failed,
+            check_with=f"gitquorum {self.kind} list",
+            settles_later=self.choices.settles,
         )
         self._made |= _by_text(
             answer.get(
@@ -312,8 +359,8 @@ class _Departure:
                 "repository" if "/" in effect["record"] else "account": effect["record"],
             }
             for effect in effects
-            if effect["kind"] in ("token", "key", "job")
-            and effect["fate"] == "survives"
+            if effect["kind"] in CREDENTIAL_KINDS
+            and effect["record"] != self.name
             and effect["done"] != "revoked"
         ]
         if self._is_old_node and self.kind == "user":
@@ -343,6 +390,11 @@ class _Departure:
         self._output.result(
             result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines)
         )
+
+
+def _exposures(heading: str, effects: Iterable[Effect]) -> list[str]:
+    lines = [f"  {printable(each['exposure'])}" for each in effects if each.get("exposure")]
+    return [heading, *lines] if lines else []
 
 
 def _by_text(changes: Iterable[SettingChange]) -> dict[str, SettingChange]:

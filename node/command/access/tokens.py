@@ -20,18 +20,11 @@ from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.client import token_warning
 from node.client.errors import CommandError, Exit
-from node.client.records import (
-    change,
-    made_by,
-    owner_name,
-    portions,
-    record,
-    records,
-    repository_key,
-)
-from node.client.rest import NodeSilent, authorization, linearizable_reads, request
+from node.client.records import change, made_by, owner_name, record, repository_key
+from node.client.rest import NodeSilent, authorization, request
 from node.client.writes import redone, settled, write
 from node.command.access.last_use import described, last_uses
+from node.command.access.revocations import revoke_all, revoke_everybodys
 from node.command.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.command.local.home import Home
 from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
@@ -163,11 +156,18 @@ def rotate(
     name: Name,
     output: Output,
     *,
-    days: Days = None,
+    days: Annotated[
+        int | None,
+        typer.Option(
+            min=0,
+            max=36_500,
+            help="Days until it expires. 0 means never. Default: as long as the old one had left.",
+        ),
+    ] = None,
     minutes: Minutes = None,
     wallet: Annotated[CredentialStore | None, From(_wallet)] = None,
 ) -> None:
-    """Replace a token. The old one works for another day.
+    """Replace a token, and keep its limits. The old one works for another day.
 
     If you are signed in with it, your saved login gets the new one."""
     _check_lifetime(days, minutes)
@@ -181,8 +181,7 @@ def rotate(
                 "specify its new lifetime with --minutes or --days",
                 Exit.USAGE,
             )
-        default_days = ACCOUNT_DAYS if token.get("ends") else 0
-        lifetime = default_days if days is None else days
+        lifetime = days if token.get("ends") else days or 0
         basis = basis_of({holder.name: {"tokens": {name: {}}}}, lambda _: {"tokens": {name: token}})
         may = token.get("may", "write")
         made = issue(
@@ -219,17 +218,21 @@ def issue(
     holder: str,
     name: str,
     may: str,
-    days: int,
+    days: int | None,
     *,
     replace: bool = False,
     minutes: int | None = None,
     refs: Sequence[str] = (),
     basis: str = "",
 ) -> TokenMade:
-    """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated."""
+    """Sends ``POST /tokens``. With ``replace``, an existing token of that name is rotated.
+    If ``days`` is 0, the token does not expire, and if it is ``None``, the node decides."""
     option = Holder(holder).option
     body: dict[str, object] = {"for": holder, "name": name, "may": may, "rotate": replace}
-    body |= {"minutes": minutes} if minutes else {"days": days or None}
+    if minutes:
+        body["minutes"] = minutes
+    elif days is not None:
+        body["days"] = days or None
     if refs:
         body["refs"] = list(map(full_pattern, refs))
     again = f"gitquorum token rotate {name}{option}"
@@ -279,15 +282,22 @@ def revoke_command(
     user: User = None,
     repo: Repo = None,
     all_: Annotated[
-        bool, typer.Option("--all", help="Revoke all tokens of that account or repository.")
+        bool,
+        typer.Option(
+            "--all",
+            help=(
+                "Revoke all tokens, SSH keys, company logins and CI jobs of that account or "
+                "repository, and those that the account created for others."
+            ),
+        ),
     ] = False,
     everybody: Annotated[
         bool,
         typer.Option(
             "--everybody",
             help=(
-                "With --all: revoke the tokens of every account and repository. Asks for "
-                "confirmation."
+                "With --all: revoke those of every account and repository, also in the trash. Asks "
+                "for confirmation."
             ),
         ),
     ] = False,
@@ -305,12 +315,12 @@ def revoke_command(
         revoke_everybodys(url, output, ask)
         return
     holder = whose(url, user, repo)
-    which = "all tokens" if name is None else f"the token {name}"
-    confirm(f"Permanently revoke {which} of {holder.name}?")
     if name is None:
-        revoke_all(url, holder, output)
-    else:
-        revoke(url, holder, name, output)
+        confirm(f"Permanently revoke all credentials of {holder.name}?")
+        revoke_all(url, holder.name, output, ask)
+        return
+    confirm(f"Permanently revoke the token {name} of {holder.name}?")
+    revoke(url, holder, name, output)
 
 
 def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
@@ -334,29 +344,6 @@ def revoke(url: str, holder: Holder, name: str, output: Output) -> None:
     output.result(result, "\n".join([f"{holder.name}'s token {name} is revoked", *said]))
 
 
-def revoke_all(url: str, holder: Holder, output: Output) -> None:
-    failed = f"{holder.name}'s tokens still work"
-    check_with = f"gitquorum token list{holder.option}"
-    who = _caller(url)
-    has_keys = False
-    found = made_by(url, holder.name) if who and who.get("account") == holder.name else None
-    with suppress(CommandError, NodeSilent):  # ``made_by`` reports the error
-        held = records(url, holder.name, entries=False).get(holder.name, {})
-        has_keys = bool(held.get("keys"))
-
-    change(url, {holder.name: {"tokens": None}}, failed, check_with=check_with)
-    if found:
-        token_warning.forget()
-    left, said = found or made_by(url, holder.name)
-    if has_keys:
-        said.append(
-            "SSH keys still work, and a token may have added one; see: "
-            f"gitquorum key list{holder.option}"
-        )
-    result = {"revoked": holder.name, "left": left}
-    output.result(result, "\n".join([f"all tokens of {holder.name} are revoked", *said]))
-
-
 def _caller(url: str, *, own: bool = False) -> WhoAmI | None:
     """Identifies the caller. ``made_by`` may read all records, so it precedes a revocation only if
     it needs a revoked token."""
@@ -364,60 +351,6 @@ def _caller(url: str, *, own: bool = False) -> WhoAmI | None:
         headers = authorization(url, own=own)
         return request(url, "GET", "/whoami", headers=headers).body_as(WhoAmI)
     return None
-
-
-@linearizable_reads()
-def revoke_everybodys(url: str, output: Output, confirm: Question) -> None:
-    """Revokes the tokens of all accounts and repositories.
-    The caller's tokens are revoked last, as this command uses them."""
-    who = request(url, "GET", "/whoami").require("nothing was done", WhoAmI)
-    if not who.get("cluster_admin"):
-        raise CommandError("only a cluster admin can revoke everybody's tokens")
-    before = records(url)
-    holders = [name for name, each in before.items() if each.get("tokens")]
-    if not confirm(
-        f"Revoke all tokens of {len(holders)} accounts and repositories? All users and CI jobs "
-        "will need new ones."
-    ):
-        raise CommandError("no token was revoked")
-
-    holders.sort(key=lambda name: name == who.get("account"))
-    done = 0
-    for portion in portions({name: {"tokens": None} for name in holders}, before):
-        failed = (
-            f"the tokens of {done} holders are revoked, "
-            f"but those of {len(holders) - done} still work; run it again"
-        )
-        change(url, portion, failed, check_with="gitquorum user list")
-        done += len(portion)
-
-    try:
-        after = records(url)
-    except CommandError:
-        if who.get("account") not in holders:
-            raise
-        after = {}
-        token_warning.forget()
-        output.warning(
-            "your token is revoked too; to check for tokens created meanwhile, run as operator: "
-            "gitquorum access log"
-        )
-    again = [name for name, each in after.items() if each.get("tokens")]
-    if again:
-        raise CommandError(
-            f"new tokens were created in the meantime for {', '.join(again[:5])}: "
-            "run the command again"
-        )
-
-    keyed = sum(bool(each.get("keys")) for each in before.values())
-    if keyed:
-        output.warning(
-            f"SSH keys of {keyed} accounts and repositories still work; "
-            "an operator can list them with: gitquorum audit"
-        )
-    output.result(
-        {"revoked": holders}, f"all tokens of {len(holders)} accounts and repositories are revoked"
-    )
 
 
 def operator(home: Home, output: Output) -> None:

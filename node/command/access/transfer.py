@@ -109,6 +109,7 @@ def import_(
                 check_with=f"gitquorum access import {quoted(file)}",
                 wikis=False,
                 basis=basis,
+                settles_later=True,  # the file says which credentials and hooks remain
             ),
             output,
         )

@@ -8,8 +8,10 @@ from typing import Annotated, TypedDict
 import typer
 
 from node.client.errors import CommandError
-from node.client.records import change, owned_by, owner_name, records, renames_in
+from node.client.progress import request_reporter
+from node.client.records import applied, change, owned_by, owner_name, records, renames_in
 from node.client.rest import NodeSilent
+from node.client.writes import show_notes
 from node.command.access import tokens
 from node.command.options import NodeUrl
 from node.command.output import Output, table
@@ -104,7 +106,9 @@ def set_admin(url: str, account: str, admin: bool) -> bool:
         f"{account} exists, but its admin role was not changed; try again: "
         f"gitquorum user edit {account} --admin"
     )
-    return change(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
+    answer = applied(url, {account: {"admin": admin}}, failed, check_with=LIST_COMMAND)
+    show_notes(answer, request_reporter())
+    return bool(answer.get("changed"))
 
 
 def edit(
@@ -156,7 +160,7 @@ def _state(user: _Listed) -> str:
 
 
 def enable(url: NodeUrl, name: Account, output: Output) -> None:
-    """Enable a disabled account."""
+    """Enable a disabled account. Whatever was not revoked works again."""
     account = owner_name(name)
     change(
         url,

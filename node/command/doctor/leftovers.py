@@ -1,5 +1,5 @@
-"""Reports unfinished renames of accounts and groups, and what removed ones have left behind:
-credentials, webhooks, locks, and whatever has no admin."""
+"""Reports unfinished renames of accounts and groups, and what removed or disabled ones have left
+behind: credentials, webhooks, locks, and whatever has no admin."""
 
 from contextlib import suppress
 from itertools import islice
@@ -24,9 +24,10 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
         if url:
             all_pages = get_pages(url, "/-/departures", "", LeftoverPage, "?cursor=")
             pages = list(islice(all_pages, None if every else PAGES_MAX))
-        removed = [each for page in pages for each in page["removed"]]
-        found = [_check(each) for each in removed[: None if every else NAMES_SHOWN]]
-        if len(found) < len(removed) or (pages and pages[-1]["next"]):
+        checks = [_check(each) for page in pages for each in page["removed"]]
+        checks += [_stopped(each) for page in pages for each in page.get("disabled", ())]
+        found = checks[: None if every else NAMES_SHOWN]
+        if len(found) < len(checks) or (pages and pages[-1]["next"]):
             found.append(
                 Check(
                     "removed names",
@@ -39,14 +40,27 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
     return []
 
 
+def _stopped(left: Leftover) -> Check:
+    name = left["name"]
+    detail = f"{name} is disabled, so these have stopped: {_listed(left)}"
+    fix = (
+        f"review them with gitquorum user disable {name} --dry-run, and then replace that option "
+        "with --revoke or --hand-over ACCOUNT"
+    )
+    return Check("disabled accounts", "note", detail, fix)
+
+
+def _listed(left: Leftover) -> str:
+    texts = [each["text"] for each in left["effects"][:EFFECTS_SHOWN]]
+    if left["count"] > EFFECTS_SHOWN:
+        texts.append(f"and at least {left['count'] - EFFECTS_SHOWN:,} more")
+    return "; ".join(texts)
+
+
 def _check(left: Leftover) -> Check:
     name = left["name"]
-    count = left["count"]
     successor = left["cluster_admin"]
-    effects = "; ".join(each["text"] for each in left["effects"][:EFFECTS_SHOWN])
-    detail = f"{name} was removed, and has left: {effects}"
-    if count > EFFECTS_SHOWN:
-        detail += f"; and at least {count - EFFECTS_SHOWN:,} more"
+    detail = f"{name} was removed, and has left: {_listed(left)}"
 
     command = f"gitquorum user remove {name}"
     review = f"review it with {command} --dry-run"
@@ -56,7 +70,7 @@ def _check(left: Leftover) -> Check:
             "so choose who takes over with --hand-over ACCOUNT, and add --revoke"
         )
         return Check("removed names", "note", detail, fix)
-    revoked = "credentials, locks and the webhooks that cannot be handed over"
+    revoked = "credentials, hooks and locks"
     fix = f"{review}; the next command revokes {revoked}, and hands the rest to {successor}"
     hand_over = f"{command} --yes --revoke --hand-over {successor}"
     return Check("removed names", "note", detail, fix, (hand_over,))

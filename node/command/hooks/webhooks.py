@@ -152,8 +152,8 @@ def test(url: NodeUrl, name: Name, output: Output) -> None:
 
 
 def adopt(url: NodeUrl, name: Name, output: Output) -> None:
-    """Take over a webhook from its creator, so that it belongs to its repositories and runs
-    again."""
+    """Take over a webhook from its creator, so that it runs again. It keeps sending to the address
+    that its creator chose."""
     path = f"/hooks/{checked_name(name)}/adopt"
     settled(
         write(url, "POST", path, check_with=LIST_COMMAND),

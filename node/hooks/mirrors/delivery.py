@@ -428,7 +428,8 @@ class MirrorDelivery:
         if ruling is not Ruling.ALLOWED:
             raise MirrorFailed(
                 Cause.OWNER_DISABLED,
-                "the repository's owner is disabled or removed: enable the account, or run: "
+                f"the repository's owner or the mirror's creator, {job.mirror.by}, has lost "
+                "access: give that account access again, or run: "
                 f"gitquorum push-mirror remove {short_name(job.name)}",
             )
 

@@ -34,6 +34,7 @@ from node.access.edit import (
 from node.access.hooks import Deleted, Hook
 from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.new_tokens import TokenRequest as TokenRequest
+from node.access.offboarding.dependents import require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
     KEYS_TAG,
@@ -185,16 +186,20 @@ class AccessEdits:
         dry_run: bool = False,
         wikis: bool = True,
         restores: bool = False,
+        settles_later: bool = False,
     ) -> Edited:
         """Like ``edit``, but also lists the changes. A ``dry_run`` takes every step except the
         write. Without ``wikis``, the wikis of the patched repositories do not follow
         (``catalog/wiki_edits.py``). If the client gives the ``basis`` of its patch, this may raise
         ``BasisChanged``. If a cluster admin ``restores`` a backup, the write is marked as such
-        (``catalog/restoration.py``)."""
+        (``catalog/restoration.py``). Unless it does, or ``settles_later``, disabling or removing an
+        account may raise ``ChoiceNeeded``."""
 
         def attempt(names: Sequence[str]) -> Awaitable[Edited]:
             renamed = dict(zip(names, patch.values(), strict=True))
-            return self._apply(by, renamed, expect, basis, dry_run, wikis, restores)
+            return self._apply(
+                by, renamed, expect, basis, dry_run, wikis, restores, settles_later or restores
+            )
 
         return await self._under_present_names(by, list(patch), attempt)
 
@@ -226,6 +231,7 @@ class AccessEdits:
         dry_run: bool,
         wikis: bool,
         restores: bool,
+        settles_later: bool,
     ) -> Edited:
         result = Edited()
         notes = list[str]()
@@ -259,7 +265,10 @@ class AccessEdits:
                 self._judge(by, CLUSTER)
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
+            if not settles_later:
+                require_settled(access, changed, self._access.now, self._levels.current.active)
             result.changes = changes_of(access, changed)
+            notes[:0] = stopped_notes(access, changed, result.changes, who, self._access.now)
             result.basis = present_basis(access, now)
             return changed
 

@@ -28,8 +28,8 @@ class HookState:
     waited_s: float = 0.0
     problem: str = ""
     stopped: bool = False
-    """Whether the hook omits some of its repositories, because the account that it reads as has
-    lost the right."""
+    """Whether the hook omits some of its repositories, because its creator or their owner has lost
+    access."""
 
 
 class HookStates(list[HookState]):
@@ -69,12 +69,11 @@ class HookReports:
         problems = [sender.delivery.obstacle(hook), sender.paused(hook_id)]
         if waited:
             problems += [self._troubles.get(hook_id, ""), backlog.peer_trouble if backlog else ""]
-        advice = f": to resume, run gitquorum hook adopt {short}" if hook.owned is False else ""
         stopped = hook_rights.stopped(access, hook, now)
-        problems += [
-            f"{account} may no longer read {pattern}{advice}"
-            for pattern, account in stopped.items()
-        ]
+        for pattern, account in stopped.items():
+            is_owner = pattern == f"{account}/*" and hook.owned is not False
+            advice = "" if is_owner else f": to resume, run gitquorum hook adopt {short}"
+            problems.append(f"{account} may no longer read {pattern}{advice}")
         return HookState(
             short,
             hook,

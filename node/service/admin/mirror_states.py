@@ -7,7 +7,7 @@ from datetime import datetime
 from typing import Literal
 
 from node.access import hook_rights
-from node.access.hooks import Hook, short_name
+from node.access.hooks import Hook, patterns_of, short_name
 from node.access.rules import Ruling
 from node.access.state import AccessState
 from node.hooks.backlog import id_of
@@ -105,5 +105,6 @@ class MirrorReports:
 def _lists(access: AccessState, shown: Hook, repository: RepoId, now: datetime) -> bool:
     if hook_rights.ruling(access, shown, repository, 0, now) is Ruling.ALLOWED:
         return True
-    owner = access.lists.name_of(repository).lower().partition("/")[0]
-    return f"{owner}/*" in shown.repos  # the mirror has stopped with its owner
+    # The mirror may have stopped with its creator, or with the repository's owner.
+    name = access.lists.name_of(repository).lower()
+    return not set(patterns_of(name)).isdisjoint(shown.repos)

@@ -16,11 +16,15 @@ from typing import NamedTuple
 
 from node.access.changes import SettingChange, changes_of
 from node.access.edit import edited
+from node.access.offboarding.credentials import revocations, saved_settings
 from node.access.offboarding.effects import Effect, Patch, joined
-from node.access.offboarding.removed import removed_names
+from node.access.offboarding.removed import account_names, is_removed
 from node.access.offboarding.survey import Section, Survey
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
-from node.access.rules import Credential, Right
+from node.access.rules import Credential, Right, Who, has_left
+from node.access.state import AccessState
+from node.access.terms import maker_of
+from node.catalog.backup_schedules import BUCKET_KEY, schedules_in
 from node.catalog.index import Kind
 from node.config import Config
 from node.ports.journal import Journal
@@ -42,7 +46,7 @@ EXAMINED_MAX = 1000
 SETTLED_MAX = 100
 """About how many effects one call of ``settle`` handles."""
 REMOVED_MAX = HOLDERS_MAX // 2
-"""How many removed names one call of ``leftovers`` examines.
+"""How many removed or disabled names one call of ``leftovers`` examines.
 Their former names must fit into the same query for locks."""
 
 _Found = AsyncGenerator[tuple[str, list[Effect]], None]
@@ -61,6 +65,10 @@ class OffboardingRequest:
     revoke: bool = False
     successor: str = ""
 
+    @property
+    def settles(self) -> bool:
+        return self.revoke or bool(self.successor)
+
 
 class EffectPage(NamedTuple):
     kind: str
@@ -69,6 +77,11 @@ class EffectPage(NamedTuple):
     next: str | None
     changes: Sequence[SettingChange] = ()
     """What the departure would change in the records, or what ``settle`` has changed."""
+
+
+class TrashPage(NamedTuple):
+    changes: Sequence[SettingChange]
+    next: str | None
 
 
 class Offboarding:
@@ -100,9 +113,9 @@ class Offboarding:
         """Returns about ``limit`` effects, and the changes that ``settle`` would make for them. The
         first page also has the disabling or the removal itself. Raises ``AccessRefused``,
         ``RecordRefused`` and ``NodeError``."""
-        await self._admit(by)
-        survey = self._survey(departure)
+        survey = self._survey(departure, await self._admit(by), by)
         page = await self._page(survey, cursor, limit)
+        _check_successor(departure, page.effects)
         access = survey.access
         changes = list[SettingChange]()
         own = (
@@ -121,21 +134,17 @@ class Offboarding:
         """Applies the departure's remedies to one page, and returns the effects that had one. It
         neither disables nor removes. After an error, some remedies may have been applied, and the
         call can be repeated."""
-        await self._access.require(by, Right.ADMIN)
+        who = await self._access.require(by, Right.ADMIN)
         await self._access.require_fresh()
-        survey = self._survey(departure)
+        survey = self._survey(departure, who, by)
         page = await self._page(survey, cursor, SETTLED_MAX)
-        changes = await write_in_steps(
+        _check_successor(departure, page.effects)
+        # The trash comes first, because its derived credentials are found through live tokens.
+        in_trash = _remedies(departure, page.effects, in_trash=True)
+        changes = await self._patch_trash(by, in_trash, survey.access)
+        changes += await write_in_steps(
             self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access
         )
-        admit = partial(self._access.require, by, Right.ADMIN)
-        for key, fields in _remedies(departure, page.effects, in_trash=True).items():
-            await self._writer.change(
-                (await admit()).name,
-                partial(trash_patched, RepoId(key), fields, survey.access),
-                admit,
-            )
-            changes += trash_changes(survey.access, RepoId(key), fields)
         for repository, lock in (
             effect.lock for effect in page.effects if effect.lock and departure.revoke
         ):
@@ -152,44 +161,84 @@ class Offboarding:
             effects=list(filter(remedy_of(departure), page.effects)), changes=changes
         )
 
+    async def _patch_trash(
+        self, by: Credential, patch: Patch, basis: AccessState
+    ) -> list[SettingChange]:
+        changes = list[SettingChange]()
+        admit = partial(self._access.require, by, Right.ADMIN)
+        for key, fields in patch.items():
+            who = await admit()
+            await self._writer.change(
+                who.name, partial(trash_patched, RepoId(key), fields, basis), admit
+            )
+            changes += trash_changes(basis, RepoId(key), fields)
+        return changes
+
+    async def revoke_in_trash(self, by: Credential, maker: str, after: str) -> TrashPage:
+        """Revokes the tokens, keys and CI jobs of the next repositories in the trash: those that
+        ``maker`` has created, or all if that is empty. The call can be repeated after an error."""
+        await self._access.require(by, Right.ADMIN)
+        await self._access.require_fresh()
+        access = self._access.state
+        makers = access.all_names(maker) if maker else ()
+        listed = self._cluster.catalog.index.page(Kind.TRASH, after, SETTLED_MAX)
+        patch = {}
+        for _, key in listed:
+            fields = revocations(saved_settings(access, key), makers)
+            if fields:
+                patch[str(key)] = fields
+            await asyncio.sleep(0)
+        changes = await self._patch_trash(by, patch, access)
+        return TrashPage(changes, listed[-1][0] if len(listed) == SETTLED_MAX else None)
+
     async def leftovers(
         self, by: Credential, after: str
     ) -> tuple[dict[str, list[Effect]], str | None]:
-        """Examines the next removed names. Returns, for each that has left something to revoke or
-        hand over, such effects on its first page, and the name after which to continue."""
+        """Examines the next removed names and disabled accounts. Returns, for each that has left
+        something to revoke or hand over, such effects on its first page, and the name after which
+        to continue."""
         await self._admit(by)
         access = self._access.state
         now = self._access.now
         level = self._journal.levels.current.active
-        names = list(islice(removed_names(access, after), REMOVED_MAX))
-        surveys = {name: Survey(access, name, now, level, removing=True) for name in names}
+        surveys: dict[str, Survey] = {}
         found: dict[str, list[Effect]] = {}
         examined = 0
-        for name, survey in surveys.items():
-            effects = (await self._page(survey, "", EXAMINED_MAX, with_locks=False)).effects
-            found[name] = [effect for effect in effects if effect.revocable or effect.handover]
-            examined += len(effects)
-            if examined >= EXAMINED_MAX:
+        continue_after = None
+        for name in account_names(access, after):
+            examined += 1
+            if access.present_owner(name) == name and has_left(access, name):
+                removing = is_removed(access, name)
+                survey = Survey(access, name, now, level, removing=removing, trash=self._trashed)
+                effects = (await self._page(survey, "", EXAMINED_MAX, with_locks=False)).effects
+                examined += len(effects)
+                if removing:
+                    surveys[name] = survey
+                    found[name] = [each for each in effects if each.revocable or each.handover]
+                else:
+                    found[name] = [each for each in effects if each.needs_choice]
+            if examined >= EXAMINED_MAX or len(found) >= REMOVED_MAX:
+                continue_after = name
                 break
+            await asyncio.sleep(0)
 
-        holders = {former: surveys[name] for name in found for former in surveys[name].names}
+        holders = {former: survey for survey in surveys.values() for former in survey.names}
         query = LockQuery(tuple(islice(holders, HOLDERS_MAX)))
-        locks = (await held_locks(self._journal, self._cluster, query)).locks if found else ()
+        locks = (await held_locks(self._journal, self._cluster, query)).locks if holders else ()
         for repository, lock in locks:
             holder = holders.get(lock.holder)
             if holder and access.lists.is_live(repository):
                 found[holder.name].append(holder.locked(repository, lock))
 
-        more = len(found) < len(names) or len(names) == REMOVED_MAX
-        continue_after = max(found) if more else None
         return {name: effects for name, effects in found.items() if effects}, continue_after
 
-    async def _admit(self, by: Credential) -> None:
-        await self._access.require(by, Right.ADMIN)
+    async def _admit(self, by: Credential) -> Who:
+        who = await self._access.require(by, Right.ADMIN)
         # Refresh if possible; without a majority, local records are still useful.
         await self._access.try_refresh()
+        return who
 
-    def _survey(self, departure: OffboardingRequest) -> Survey:
+    def _survey(self, departure: OffboardingRequest, who: Who, by: Credential) -> Survey:
         access = self._access.state
         name = departure.name
         successor = departure.successor
@@ -210,9 +259,22 @@ class Offboarding:
             if user is None or user.disabled:
                 advice = "choose another account, which must be enabled"
                 raise RecordRefused(f"cannot hand over to {successor}: {advice}")
-        level = self._journal.levels.current.active
+        own = access.token(by.sha256)
+        is_leavers = own and access.present_owner(maker_of(own.token)) == name != own.holder
+        if departure.revoke and is_leavers:
+            raise RecordRefused(
+                f"your token {who.name} would be revoked, because {name} created it: sign in "
+                "with a new one from gitquorum token create NAME --may all"
+            )
         return Survey(
-            access, name, self._access.now, level, removing=departure.removing, successor=successor
+            access,
+            name,
+            self._access.now,
+            self._journal.levels.current.active,
+            removing=departure.removing,
+            successor=successor,
+            caller=who.name,
+            trash=self._trashed,
         )
 
     async def _page(
@@ -220,9 +282,8 @@ class Offboarding:
     ) -> EffectPage:
         sections: list[Callable[[Survey, str], _Found]] = [
             self._configured,
-            *map(
-                _paced, (Survey.own, Survey.created, self._created_in_trash, self._created_in_parts)
-            ),
+            *map(_paced, (Survey.own, Survey.created)),
+            *map(_paced, (Survey.created_in_trash, Survey.created_in_parts)),
             *map(_paced, (Survey.hooks, Survey.groups)),
             self._records,
             self._trash,
@@ -247,7 +308,7 @@ class Offboarding:
     # ------------------------------------------------- the sections that need more than the records
 
     async def _configured(self, survey: Survey, after: str) -> _Found:
-        """The effects that depend on the nodes' configuration, or on outposts."""
+        """The effects that depend on the nodes' configuration, on outposts or on backups."""
         if after:
             return
         name = survey.name
@@ -269,6 +330,13 @@ class Offboarding:
         if isinstance(record, User) and self._cluster.catalog.index.page(Kind.OUTPOSTS, "", 1):
             text = f"any push by {name} that is still at an outpost: it becomes a conflict ref"
             effects.append(Effect("stops", "cluster", "", "outposts", text))
+        schedule = schedules_in(survey.access.lists).get(BUCKET_KEY)
+        if schedule and isinstance(record, User) and record.admin:
+            text = (
+                f"the backup schedule to {schedule.plan.destination}; if {name} can read that "
+                "bucket, replace it with gitquorum schedule-backup"
+            )
+            effects.append(Effect("survives", "setting", "", "backups", text))
         yield "!", effects
 
     async def _records(self, survey: Survey, after: str) -> _Found:
@@ -291,17 +359,6 @@ class Offboarding:
         for key in self._trashed(Kind.TRASH_OWNER, survey.names, after):
             yield key, [survey.in_trash(key)]
             await asyncio.sleep(0)
-
-    def _created_in_trash(self, survey: Survey, after: str) -> Section:
-        return (
-            (key, survey.created_in_trash(key))
-            for key in self._trashed(Kind.TRASH_MAKER, survey.names, after)
-        )
-
-    def _created_in_parts(self, survey: Survey, after: str) -> Section:
-        return survey.created_in_parts(
-            after, lambda part: self._trashed(Kind.TRASH_PART, [part], "")
-        )
 
     def _trashed(self, kind: Kind, texts: Sequence[str], after: str) -> list[RepoId]:
         """Returns at least as many matching repositories as one page can examine, unless there are
@@ -330,6 +387,17 @@ class Offboarding:
             text = f"the locks in repositories that only {', '.join(sorted(unasked))} can show"
             # This position sorts after every repository.
             yield "~", [Effect("unknown", "lock", "", "", text)]
+
+
+def _check_successor(departure: OffboardingRequest, effects: Sequence[Effect]) -> None:
+    """A credential or a hook works only with the access of the account that it is handed to."""
+    chosen = remedy_of(departure)
+    for effect in effects:
+        if effect.obstacle and chosen(effect) == "handed over":
+            raise RecordRefused(
+                f"cannot hand over {effect.text}: {effect.obstacle}; give that role first, or "
+                "choose a cluster admin"
+            )
 
 
 def remedy_of(departure: OffboardingRequest) -> Callable[[Effect], str | None]:

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.changes import SettingChange, between
 from node.access.edit import CHANGED_BYTES_MAX
+from node.access.offboarding.credentials import saved_settings
 from node.access.offboarding.effects import Patch, still_applies
-from node.access.offboarding.survey import saved_settings
 from node.access.records import RepositoryRecord, stored, tag_of, with_fields
 from node.access.rules import Credential
 from node.access.state import AccessState
@@ -55,10 +55,8 @@ def trash_patched(repository: RepoId, fields: Patch, basis: AccessState, now: Ac
     if listing is None or settings is None:
         raise Busy(_CHANGED)
     for field, changes in fields.items():
-        if any(
-            getattr(settings, field).get(label) != getattr(before, field)[label]
-            for label in changes
-        ):
+        held = getattr(settings, field)
+        if any(held.get(label) != getattr(before, field)[label] for label in changes):
             raise Busy(_CHANGED)
     settings = _patched(settings, fields)
     entries = parts.tags_of({listing.key: settings})

@@ -89,6 +89,6 @@ async def test_a_user_who_follows_the_advice_stays_signed_in(tmp_path, capsys, m
 
         saved = store.find().token
         other = (await run("token rotate helper --days 1")).out
-        rotated = await shell.run("token rotate helper", token=other)
+        rotated = await shell.run("token rotate helper --days 30", token=other)
         assert "GITQUORUM_TOKEN still has the old token" in rotated.err
         assert store.find().token == saved

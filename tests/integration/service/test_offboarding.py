@@ -31,14 +31,14 @@ BOBS = {
         "nobody can push to refs/heads/release in acme/web",
     },
     "survives": {
-        "the token read of acme/web, which bob created",
-        "the SSH key deploy of acme/web, which bob created",
-        "the webhook owned to https://ci.example.org, for acme/web, which bob created",
-        "the repository bob/notes, which stays public, with its grants and credentials",
+        "the repository bob/notes, which stays public, with its grants",
         "the lock on -a b.psd in acme/web",
     },
     "stops": {
         "the token browser",
+        "the token read of acme/web, which bob created",
+        "the SSH key deploy of acme/web, which bob created",
+        "the webhook owned to https://ci.example.org, for acme/web, which bob created",
         "the webhook mine to https://ci.example.org, for bob/*, which bob created",
         "the role write in the group acme",
         "the role admin in the group solo",
@@ -127,8 +127,7 @@ async def test_the_command_rest_and_the_page_show_the_same_and_change_nothing(
 
 async def test_disabling_names_commands_that_work_as_printed(world, capsys):
     async with terminal(world, capsys) as shell:
-        result = await ran(shell, "user disable bob")
-        await until(lambda: world.service.access.state.user("bob").disabled)
+        result = await ran(shell, "user disable bob --dry-run")
         assert result["may_know"] == [
             {"key": "deploy", "repository": "acme/web"},
             {"token": "read", "repository": "acme/web"},
@@ -146,7 +145,7 @@ async def test_disabling_names_commands_that_work_as_printed(world, capsys):
 async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_rest(world, capsys):
     async with terminal(world, capsys) as shell:
         access = world.service.access
-        await shell.run("user remove bob --yes")
+        assert (await shell.rest("PATCH", "/access?settle_later=true", {"bob": None})).ok
         assert "bob" not in (await shell.run("group list")).out
         await until(
             lambda: (
@@ -160,7 +159,7 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
 
         (note,) = await doctor(shell)
         assert note.commands == ("gitquorum user remove bob --yes --revoke --hand-over root",)
-        assert "revokes credentials, locks and the webhooks that cannot be handed over" in note.fix
+        assert "revokes credentials, hooks and locks" in note.fix
         await shell.run(note.commands[0].removeprefix("gitquorum "))
         await until(lambda: access.state.members("solo") == {"root": "admin"})
         await until(
@@ -169,7 +168,7 @@ async def test_a_removed_name_is_hidden_and_cleaned_up_and_doctor_settles_the_re
         now = access.state
         assert set(now.named(WEB.key).tokens) == {"write"}
         assert now.named(WEB.key).keys == {}
-        assert now.hook("hook:owned").by == "root"
+        assert now.hook("hook:owned") is None
         assert now.hook("hook:mine") is None
         assert now.named("bob/notes").grants == {"root": "admin"}
         assert not (await world.service.reads.read(WEB, Consistency.LINEARIZABLE)).locks
@@ -209,9 +208,12 @@ async def test_removing_a_group_shows_what_its_members_lose(world, capsys):
         assert by_fate(result["effects"]) == {
             "stops": {
                 "the roles of the members of acme (2)",
+                "the token read of acme/web, which bob created",
+                "the SSH key deploy of acme/web, which bob created",
                 "the webhook old to https://ci.example.org, for acme/web",
+                "the webhook owned to https://ci.example.org, for acme/web",
             },
-            "survives": {"the repository acme/web, with its grants and credentials"},
+            "survives": {"the repository acme/web, with its grants"},
             "unusable": {
                 "the repository acme/web has no admin left",
                 "nobody can push to refs/heads/release in acme/web",
@@ -271,7 +273,7 @@ async def test_the_preview_lists_exactly_the_changes_that_are_made(world, capsys
             ("acme/web", "protect", "refs/heads/release"),
             ("acme/web", "tokens", "read"),
             ("acme/web", "keys", "deploy"),
-            ("hook:owned", "by", ""),
+            ("hook:owned", "", ""),
         }
         assert "bob/notes: grant ada: none → admin" in printed
         assert "sha256" not in json.dumps(planned)

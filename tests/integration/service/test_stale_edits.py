@@ -71,8 +71,8 @@ async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
         overtake(
             {WEB: {"jobs": {"ci": {"issuer": "corp", "sub": "other", "claims": {"env": "test"}}}}}
         )
-        await shell.run(f"repo job {WEB} ci corp mine")
-        assert (await now(here, WEB)).jobs["ci"].claims == {}
+        await shell.run(f"repo job {WEB} ci corp mine --claim team=web")
+        assert (await now(here, WEB)).jobs["ci"].claims == {"team": "web"}
 
         (tmp_path / "laptop.pub").write_text(public_line())
         overtake({"bob": {"keys": {"laptop": {"key": public_line()}}}})

@@ -120,7 +120,7 @@ def create_token(holder, name, may, refs=()):
     def effect(e):
         number = e.find(holder)
         e.require_admin(number)
-        e.model.tokens[name] = Token(number, may, refs, e.caller.holder)
+        e.model.tokens[name] = Token(number, may, refs, e.caller.holder, e.caller.token)
 
     limits = (word for pattern in refs for word in ("--refs", pattern))
     return Edit(
@@ -136,6 +136,21 @@ def revoke_token(holder, name):
         e.model.tokens.pop(name, None)
 
     return Edit(("token", "revoke", label_of(name), *_holder(holder)), effect)
+
+
+def revoke_all(account):
+    def effect(e):
+        model = e.model
+        number = e.find(account, "user")
+        e.require_admin()
+        model.tokens = {
+            name: token
+            for name, token in model.tokens.items()
+            if number not in (token.holder, token.maker)
+        }
+        model.logins = {each: at for each, at in model.logins.items() if at != number}
+
+    return Edit(("token", "revoke", "--all", "--user", account, "--yes"), effect)
 
 
 def _holder(name):

@@ -35,6 +35,8 @@ class Token(NamedTuple):
     may: str
     refs: tuple[str, ...] = ()
     maker: int | None = None
+    parent: str = ""
+    """The token with which the maker has created it."""
 
 
 class Rule(NamedTuple):

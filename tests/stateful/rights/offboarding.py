@@ -7,11 +7,15 @@ departure left without an admin still lacks one.
 """
 
 from copy import deepcopy
+from functools import partial
 from itertools import product
 
 from tests.stateful.rights.decisions import (
     ADMIN,
+    NONE,
+    RANKS,
     Caller,
+    allowed_by,
     includes,
     is_listed,
     matches,
@@ -24,8 +28,11 @@ from tests.stateful.rights.probes import REFS
 from tests.stateful.scenario import require
 
 
-def depart(kind, action, name, *, revoke=False, successor=""):
-    def effect(e):
+def depart(kind, action, name, *, revoke=False, successor="", known=None):
+    """``known`` has the tokens that exist when the command begins. A token that is created at the
+    same time need not make it ask for a choice."""
+
+    def effect(e, known=None):
         model = e.model
         leaver = e.model.names[name]
         if model.exists(leaver) or action == "disable" or not (revoke or successor):
@@ -36,14 +43,24 @@ def depart(kind, action, name, *, revoke=False, successor=""):
             each for each in (*model.living("group"), *model.having()) if _has_admin(model, each)
         ]
         before = deepcopy(model)
+        made = [name for name, each in model.tokens.items() if each.maker == leaver != each.holder]
+        kept = [name for name in made if not _has_lapsed(model, leaver, model.tokens[name])]
+        live = [name for name in kept if model.exists(model.tokens[name].holder)]
+        if not (revoke or heir):
+            e.require(not any(known is None or name in known for name in live))
+        elif revoke:
+            _revoke(model, leaver, made)
+        else:
+            for each in kept:
+                model.tokens[each] = model.tokens[each]._replace(maker=heir, parent="")
         _leave(model, leaver, action)
-        for label, token in list(model.tokens.items()):
-            if token.maker == leaver != token.holder and revoke:
-                del model.tokens[label]
-            elif token.maker == leaver != token.holder and heir:
-                model.tokens[label] = token._replace(maker=heir)
         if heir and e.result:
             _hand_over(model, heir, e.result.json["changes"])
+        if heir and not revoke:
+            weakened = [each for each in live if not _is_whole(model, model.tokens[each])]
+            require(not (e.result and weakened), f"the hand-over has weakened {weakened}")
+            e.require(not weakened)
+        if heir and e.result:
             _check_lists(before, model, leaver, heir)
             orphans = [
                 model.name_of(each)
@@ -55,7 +72,30 @@ def depart(kind, action, name, *, revoke=False, successor=""):
     options = ("--revoke",) if revoke else ()
     if successor:
         options += ("--hand-over", successor)
-    return Edit((kind, action, name, "--yes", *options), effect, OPERATOR)
+    alternative = None if known is None else partial(effect, known=known)
+    return Edit((kind, action, name, "--yes", *options), effect, OPERATOR, alternative=alternative)
+
+
+def _has_lapsed(model, leaver, token):
+    """Whether a token has stopped with a role of its maker, who has not left yet."""
+    is_enabled = model.exists(leaver) and not model[leaver].disabled
+    return is_enabled and model.exists(token.holder) and allowed_by(model, token) == NONE
+
+
+def _is_whole(model, token):
+    return allowed_by(model, token) == RANKS[token.may]
+
+
+def _revoke(model, leaver, names):
+    """Revokes these tokens, and those that derive from them."""
+    for name in names:
+        derived = [
+            each
+            for each, token in model.tokens.items()
+            if token.parent == name and token.holder != leaver
+        ]
+        model.tokens.pop(name, None)
+        _revoke(model, leaver, derived)
 
 
 def _leave(model, leaver, action):

@@ -42,6 +42,8 @@ class RightsScenario(Scenario):
         this cluster."""
         self.probed = set()
         """The kinds of requests that have been sent, each with its decision."""
+        self.shut_out = []
+        """The tokens that the model has stopped, and that no later command has allowed again."""
         self._before = Model()
         self._chosen = {}
 
@@ -124,7 +126,30 @@ class RightsScenario(Scenario):
         self.cluster.check_logs()
         self.require_as_modeled("after the step")
         with issuer.published_key():
+            self._try_shut_out()
             probes.sample(self, self._before)
+
+    def _try_shut_out(self):
+        """Tries the tokens that this step has shut out, and some of the earlier ones."""
+        tokens = (Credential("token", name) for name in self.secrets)
+        stopped = [each for each in tokens if caller_of(self.model, each).may == NONE]
+        new = [each for each in stopped if each not in self.shut_out]
+        older = [each for each in stopped if each in self.shut_out]
+        self.shut_out = stopped
+        for token in (*new, *self.rng.sample(older, min(len(older), REVOKED_MAX))):
+            self.require_shut_out(token)
+
+    def require_shut_out(self, token):
+        require(
+            not self.works(token), f"{token} was shut out, but works without an admin's consent"
+        )
+        self.counts["(tokens that were shut out are tried)"] += 1
+
+    def works(self, token):
+        headers = {"Authorization": f"Bearer {self.secret_of(token)}"}
+        answer = self.send("GET", "/whoami", headers=headers)
+        require(answer.status in (200, 401), f"{token} is answered with {answer}")
+        return answer.ok
 
     def shown(self):
         """Returns the cluster's facts."""

@@ -49,7 +49,8 @@ class HookCluster(InProcessCluster):
         self._settings |= settings
 
     async def edit(self, patch: dict[str, Any], by: Credential = OPERATOR) -> None:
-        _committed(await self.service.edits.edit(by, patch))
+        done = await self.service.edits.apply(by, patch, settles_later=True)
+        _committed(done.outcome)
 
     async def hook(
         self, *repos: str, name: str = "ci", by: Credential = BOB, url: str = URL

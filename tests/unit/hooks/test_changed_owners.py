@@ -110,10 +110,9 @@ async def test_a_departure_names_the_part_of_a_hook_that_survives():
     async with HookCluster() as world:
         await world.edit(ACME)
         await world.make("acme/web")
-        await world.hook("bob/*", "acme/web", "acme/*")
+        await world.hook("bob/*", "acme/web", "acme/*", by=OPERATOR)
         text = (
-            "the webhook ci to https://ci.example.org, for bob/*, which bob created; "
-            "it survives for acme/web, acme/*"
+            "the webhook ci to https://ci.example.org, for bob/*; it survives for acme/web, acme/*"
         )
         assert (await effects(world, "bob"))[text] == "stops"
 

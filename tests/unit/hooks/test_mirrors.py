@@ -13,6 +13,7 @@ from node.common.text.access_records import words
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.ids import ZERO_OID, RefName
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX, RepositoryName
+from node.service.offboarding.offboarding import OffboardingRequest
 from node.service.read.reads import Consistency
 from node.service.write.command import Command
 from tests.support.in_process.lost_disks import FIVE
@@ -525,6 +526,23 @@ async def test_a_transferred_repository_is_no_longer_sent(pattern):
         await cluster.put(MAIN, 2, "eve/web")
         await asyncio.sleep(30)
         assert cluster.theirs == {MAIN: oid(1)}
+
+
+@simulated
+async def test_the_mirror_of_a_disabled_creator_waits_for_a_handover():
+    async with MirrorCluster() as cluster:
+        await cluster.mirror()
+        await cluster.reaches("current")
+        await cluster.edit({"bob": {"disabled": True}})
+        await cluster.put(MAIN, 1)
+        await asyncio.sleep(3)
+        (problem,) = (await cluster.service.mirrors.state(ADA, "copy")).problems
+        assert problem.code == "owner-disabled"
+        assert not cluster.theirs
+        handover = OffboardingRequest("bob", removing=False, successor="ada")
+        await cluster.service.offboarding.settle(ADA, handover, "")
+        await asyncio.sleep(20)
+        assert cluster.theirs
 
 
 @simulated

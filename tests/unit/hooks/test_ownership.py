@@ -1,5 +1,5 @@
-"""A hook belongs to its repository or its owner, whoever has created it and whatever the repository
-is called."""
+"""A hook belongs to its repository or its owner, whatever the repository is called.
+It stops when its creator loses access, unless another admin adopts it."""
 
 import pytest
 
@@ -19,11 +19,12 @@ BOB_IS_ADMIN = {"eve/web": {"grants": {"bob": "admin"}}}
     "patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}]
 )
 @simulated
-async def test_a_hook_survives_its_creator_and_a_rename(patch):
+async def test_an_adopted_hook_survives_its_creator_and_a_rename(patch):
     async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit(BOB_IS_ADMIN)
         await world.hook("eve/web")
+        await world.service.hooks.adopt(EVE, "ci")
         await world.edit(patch)
         await world.move("eve/web", ["one"])
         await world.settle(3)
@@ -41,12 +42,13 @@ async def test_a_hook_survives_its_creator_and_a_rename(patch):
 
 
 @simulated
-async def test_the_hook_of_a_group_survives_its_creator_but_that_of_an_account_stops_with_it():
+async def test_an_adopted_hook_survives_its_creator_but_that_of_an_account_stops_with_it():
     async with HookCluster() as world:
         await world.edit({"acme": {"kind": "group", "members": {"bob": "admin", "eve": "admin"}}})
         await world.make("acme/web", "bob/web")
         await world.hook("acme/*")
         await world.hook("bob/*", name="own")
+        await world.service.hooks.adopt(EVE, "ci")
         await world.edit({"bob": {"disabled": True}})
         await world.move("acme/web", ["shared"])
         await world.move("bob/web", ["private"])

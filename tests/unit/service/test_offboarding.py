@@ -36,9 +36,13 @@ async def company(trash_days=0, **web):
 
 
 async def edit(cluster, patch):
-    outcome = await cluster[A].service.edits.edit(OPERATOR, patch)
+    outcome = (await cluster[A].service.edits.apply(OPERATOR, patch, settles_later=True)).outcome
     assert outcome.kind is OutcomeKind.COMMITTED, outcome
     await cluster[A].service.access.refresh()
+
+
+async def created(cluster, name="bob"):
+    return [each for each in await listed(cluster, "stops", name) if " created" in each]
 
 
 async def listed(cluster, fate, name="bob"):
@@ -120,7 +124,7 @@ async def test_tokens_and_members_in_parts_are_found_revoked_and_cleaned_up():
     async with company(tokens=made) as cluster:
         await edit(cluster, {name: {"kind": "user"} for name in people})
         await edit(cluster, {"big": group(bob="admin", **dict.fromkeys(people, "read"))})
-        assert len(set(await listed(cluster, "survives"))) == 130
+        assert len(set(await created(cluster))) == 130
         assert await listed(cluster, "unusable") == ["the group big has no admin left"]
         service = cluster[A].service
         cursor = ""
@@ -217,7 +221,7 @@ async def test_what_an_account_did_under_a_former_name_is_found():
         await service.locks.lock(WEB, "a.psd", by=bob)
         await service.owners.rename("bob", "rob", by=OPERATOR)
         left = ["the token ci of acme/web, which rob created", "the lock on a.psd in acme/web"]
-        assert await listed(cluster, "survives", "rob") == left
+        assert await created(cluster, "rob") + await listed(cluster, "survives", "rob") == left
         with pytest.raises(RecordRefused, match="renamed to rob"):
             await listed(cluster, "survives", "bob")
         await edit(cluster, {"rob": None})
@@ -251,12 +255,11 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
         await edit(
             cluster, {WEB.key: {"tokens": {"t1": tokens("namesake", "read")["read"]}}, "bob": None}
         )
-        shown = await listed(cluster, "survives")
+        shown = await created(cluster)
         assert len(set(shown)) == len(shown) == count // 2 + 1
         assert (
-            "the token t1 of acme/web, which bob created; "
-            "it works again if the repository leaves the trash"
-        ) in shown
+            "the token t1 of acme/web, which bob created; the repository is in the trash" in shown
+        )
         assert len((await service.offboarding.leftovers(OPERATOR, ""))[0]["bob"]) == len(shown)
 
         cursor = ""
@@ -266,7 +269,7 @@ async def test_credentials_in_the_trash_are_shown_and_stay_settled_after_an_unde
                     OPERATOR, OffboardingRequest("bob", True, revoke, "eve"), cursor
                 )
             ).next
-        assert await listed(cluster, "survives") == []
+        assert await created(cluster) == []
         await service.names.undelete(repository, RepositoryName.parse("acme/old"), by=OPERATOR)
         now = service.access.state
         heirs = set() if revoke else {"eve/from-bob"}

@@ -27,6 +27,7 @@ def leave(s, leaver=None, successor=None):
         s.name(leaver),
         revoke=s.chance(0.4),
         successor=s.name(successor) if successor else "",
+        known=set(s.model.tokens),
     )
 
 

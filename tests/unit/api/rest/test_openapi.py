@@ -37,6 +37,7 @@ def test_the_openapi_document_lists_exactly_the_public_paths() -> None:
         ("GET", "/repos/{owner}/{repo}/protection"),
         ("GET", "/repos/{owner}/{repo}/missing-files"),
         ("GET", "/-/quotas/{owner}"),
+        ("POST", "/-/trash/revocations"),
         ("GET", "/-/departures"),
         ("GET", "/-/departures/{owner}"),
         ("POST", "/-/departures/{owner}"),

@@ -24,6 +24,7 @@ from node.command.access import (
     log,
     offboarding,
     protect,
+    revocations,
     tokens,
     transfer,
     users,
@@ -125,10 +126,14 @@ def test_an_invalid_name_is_refused_before_any_request(
     assert not node.asked
 
 
+def agree(question: str) -> bool:
+    return True
+
+
 def test_disabling_a_user_lists_tokens_that_the_user_may_know(
     node: AccessNode, capsys: Capture
 ) -> None:
-    offboarding.disable(node.url, "bob", Output(), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Output(), Choices(), lambda _: None, agree)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
     assert all(words in said.splitlines()[0] for words in ("bob is locked out", "10 s"))
@@ -148,10 +153,18 @@ def test_a_revocation_lists_the_credentials_that_the_user_created(
         "gitquorum repo job alice/project mine --off",
     ]
     assert [line.strip() for line in printed(capsys)[-2:]] == commands
-    tokens.revoke_all(node.url, Holder("bob"), Output())
-    assert [line.strip() for line in printed(capsys)[-2:]] == commands
     offboarding.remove_user(node.url, "bob", Output(), Choices(), lambda _: True)
     assert [line.strip() for line in printed(capsys) if line.startswith("  gitquorum")] == commands
+
+
+def test_revoking_all_includes_logins_and_jobs(node: AccessNode, capsys: Capture) -> None:
+    job = {"issuer": "github", "sub": "repo:bob/evil", "by": "bob/read"}
+    patch = {"alice/project": {"jobs": {"mine": job}}, "bob": {"links": {"corp": "00u1"}}}
+    change(node.url, patch, "", check_with="")
+    revocations.revoke_all(node.url, "bob", Output(), agree)
+    assert node.record("bob") == {"kind": "user"}
+    assert "jobs" not in node.record("alice/project")
+    assert "gitquorum user link bob corp 00u1 --add" in capsys.readouterr().err
 
 
 def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
@@ -179,7 +192,7 @@ def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
 def test_the_user_list_includes_all_pages_and_the_details_of_each_user(
     node: AccessNode, capsys: Capture
 ) -> None:
-    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None, agree)
     capsys.readouterr()
     users.show_list(node.url, Output())
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
@@ -312,7 +325,7 @@ def test_revoking_a_token_also_revokes_its_predecessor(node: AccessNode) -> None
     assert set(node.record("bob")["tokens"]) == {"write", "all"}
     with refused(Exit.NOT_FOUND, "bob has no token read"):
         tokens.revoke(node.url, bob, "read", Recorder())
-    tokens.revoke_all(node.url, bob, Recorder())
+    revocations.revoke_all(node.url, "bob", Recorder(), agree)
     assert "tokens" not in node.record("bob")
 
 
@@ -336,7 +349,7 @@ def test_a_mass_revocation_revokes_the_tokens_of_the_caller_last(
 ) -> None:
     monkeypatch.setattr(records, "CHANGED_MAX", 1)
     monkeypatch.setattr(Secrets, "secret", Secrets.own)
-    tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
+    revocations.revoke_everybodys(node.url, Recorder(), agree)
     patched = [list(json.loads(each.body)) for each in node.asked if each.method == "PATCH"]
     assert patched[-1] == ["ada"]
     assert not any(node.record(name).get("tokens") for name in node.state.records)
@@ -352,11 +365,11 @@ def test_a_token_created_during_a_mass_revocation_is_reported(
         records.change(url, portion, failed, check_with=check_with)
         records.change(url, {"bob": user("bob")}, failed, check_with=check_with)
 
-    monkeypatch.setattr(tokens, "change", made_meanwhile)
+    monkeypatch.setattr(revocations, "change", made_meanwhile)
     with refused(
-        Exit.FAILED, "new tokens were created in the meantime for bob: run the command again"
+        Exit.FAILED, "new credentials were created in the meantime for bob: run the command again"
     ):
-        tokens.revoke_everybodys(node.url, Recorder(), lambda question: True)
+        revocations.revoke_everybodys(node.url, Recorder(), agree)
 
 
 def test_a_restricted_token_gets_an_explanation_when_it_lists_tokens(node: AccessNode) -> None:
@@ -579,8 +592,8 @@ def test_an_import_restores_what_was_exported(
     file.write_text(capsys.readouterr().out)
     assert transfer.import_(node.url, file, Recorder(), yes=True) == {}
     before = {name: node.record(name) for name in WORLD}
-    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None)
-    tokens.revoke_all(node.url, Holder("alice/project"), Recorder())
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None, agree)
+    revocations.revoke_all(node.url, "alice/project", Recorder(), agree)
     users.add(node.url, "eve", Recorder(as_json=True), admin=True)
     capsys.readouterr()
     transfer.import_(node.url, file, Output(), yes=False)
@@ -632,7 +645,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
 def test_importing_an_invalid_file_changes_nothing(
     node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
 ) -> None:
-    offboarding.disable(node.url, "bob", Recorder(), Choices(), lambda _: None)
+    offboarding.disable(node.url, "bob", Recorder(), Choices(), lambda _: None, agree)
     (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
     with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=yes)

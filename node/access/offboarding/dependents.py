@@ -1,0 +1,129 @@
+"""Checks an edit for credentials and hooks that would stop because their maker loses access."""
+
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from itertools import chain, islice
+
+from node.access import hook_rights, parts
+from node.access.changes import SettingChange
+from node.access.edit import Changed
+from node.access.hooks import short_name
+from node.access.offboarding.created import weakened
+from node.access.offboarding.survey import Survey
+from node.access.records import Record, RecordRefused, Removed, RepositoryRecord, User
+from node.access.rules import Right, Who, right_to_record
+from node.access.state import AccessState
+from node.access.terms import Term
+from node.protocol.model.ids import RepoId
+
+EXAMINED_MAX = 1000
+"""The number of positions that ``require_settled`` examines. If there are more, it refuses."""
+SEARCHED_MAX = 50
+"""The number of changes, of repositories and of hooks that ``stopped_notes`` examines."""
+NAMED_MAX = 5
+
+_ROLES = ("admin", "grants", "members")
+"""The settings that give an account a role."""
+
+
+class ChoiceNeeded(RecordRefused):
+    """Others may depend on what a departing account has created."""
+
+    def __init__(self, name: str, what: str, *, removing: bool) -> None:
+        command = f"gitquorum user {'remove' if removing else 'disable'} {name}"
+        super().__init__(
+            f"others may depend on {what}: first choose between {command} --revoke and "
+            f"{command} --hand-over ACCOUNT, or use POST /-/departures/{name}"
+        )
+
+
+def require_settled(access: AccessState, changed: Changed, now: datetime, level: int) -> None:
+    """Raises ``ChoiceNeeded`` if the edit disables or removes an account whose credentials or hooks
+    for others are neither revoked nor handed over."""
+    leavers = [name for name in changed if _departs(access.user(name), changed[name])]
+    makers = [name for name in leavers if _has_created(access, name)]
+    if not makers:
+        return
+    # The same edit may revoke what they have created.
+    rest = _after(access, {name: changed[name] for name in changed.keys() - leavers})
+    for name in makers:
+        removing = isinstance(changed[name], Removed)
+        survey = Survey(rest, name, now, level, removing=removing)
+        positions = chain(survey.created(""), survey.hooks(""), survey.created_in_parts(""))
+        for number, (_, effects) in enumerate(positions):
+            if number >= EXAMINED_MAX:
+                raise ChoiceNeeded(name, f"what {name} created", removing=removing)
+            for effect in effects:
+                if effect.needs_choice:
+                    raise ChoiceNeeded(name, effect.text, removing=removing)
+
+
+def stopped_notes(
+    access: AccessState,
+    changed: Changed,
+    changes: Sequence[SettingChange],
+    who: Who,
+    now: datetime,
+) -> list[str]:
+    """Tells the caller which credentials and hooks lose access together with a role."""
+    roles = [each for each in changes if each.before and each.setting in _ROLES][:SEARCHED_MAX]
+    granting = [each.record for each in roles if each.setting == "grants"]
+    accounts = [
+        name
+        for each in roles
+        if each.setting != "grants"
+        for name in access.all_names(each.name or each.record)
+    ]
+    holders = chain(granting, *(access.names(Term.MAKER, name) for name in accounts))
+    repositories = [
+        name
+        for name in dict.fromkeys(islice(holders, SEARCHED_MAX))
+        if "/" in name and right_to_record(access, who, RepoId(name)) >= Right.ADMIN
+    ]
+    all_hooks = chain(
+        *(hook_rights.of_pattern(access, name) for name in granting),
+        *(hook_rights.made_by(access, name) for name in accounts),
+    )
+    hooks = dict(islice(all_hooks, SEARCHED_MAX))
+    if not (hooks or any(_has_credentials(access.named(name)) for name in repositories)):
+        return []
+    after = _after(access, changed)
+
+    def stopping() -> Iterator[str]:
+        for name in repositories:
+            yield from (each.text for each in weakened(access, after, name, now))
+        for name, hook in hooks.items():
+            before = hook_rights.stopped(access, hook, now)
+            lost = hook_rights.stopped(after, hook, now).keys() - before.keys()
+            if any(hook_rights.administers(access, who, each) for each in lost):
+                yield f"the {hook.noun} {short_name(name)}, which {hook.by} created"
+
+    found = list(dict.fromkeys(stopping()))
+    if not found:
+        return []
+    rest = [f"{len(found) - NAMED_MAX} more"] if len(found) > NAMED_MAX else []
+    named = "; ".join([*found[:NAMED_MAX], *rest])
+    return [
+        f"these lose access together with their creator: {named}. To keep one, rotate the token, "
+        "adopt the webhook, or remove the key, CI job or mirror and add it again"
+    ]
+
+
+def _departs(before: User | None, after: Record | None) -> bool:
+    if before is None:
+        return False
+    is_disabled = isinstance(after, User) and after.disabled
+    return isinstance(after, Removed) or (is_disabled and not before.disabled)
+
+
+def _has_created(access: AccessState, account: str) -> bool:
+    kinds = (Term.MAKER, Term.MAKER_ENTRY, Term.HOOK_MAKER)
+    return any(any(access.names(kind, name)) for kind in kinds for name in access.names_of(account))
+
+
+def _has_credentials(settings: RepositoryRecord) -> bool:
+    return bool(settings.tokens or settings.keys or settings.jobs)
+
+
+def _after(access: AccessState, changed: Changed) -> AccessState:
+    return access.updated(parts.tags_of(changed)) if changed else access
