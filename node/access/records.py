@@ -290,6 +290,9 @@ class RepositoryRecord(_Strict, frozen=True):
     """The missing large files that an admin has marked as lost (``service/lfs/missing.py``)."""
     unfinished: UnfinishedRun | None = None
     """The restore or import that has not finished. It grants and forbids nothing."""
+    imported: Mapping[str, Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]] = {}
+    """The digests of the settings and rules that an import has written (``importing/baseline.py``).
+    They grant and forbid nothing."""
     parts: Mapping[Literal["grants", "tokens"], Part] = {}
 
     def __post_init__(self) -> None:
@@ -421,6 +424,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
         yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
         yield Feature.UNFINISHED_RUNS, "recording an unfinished run", record.unfinished
+        yield Feature.IMPORTED_SETTINGS, "recording what an import has written", record.imported
     if isinstance(record, Hook):
         yield Feature.PUSH_MIRRORS, "a push mirror", record.is_mirror
         yield Feature.MIRROR_USERS, "a user name in a mirror's URL", record.user

@@ -93,6 +93,7 @@ class ShownRecord(TypedDict, total=False):
     archive_lfs: bool
     lost_files: list[str]
     unfinished: ShownRun
+    imported: dict[str, str]
 
     # A hook
     url: str

@@ -4,6 +4,8 @@ Without ``--prune``, no commit ever becomes unreachable."""
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
+from node.access.short_names import namesakes, tracked_as
+from node.protocol.model.ids import RefName
 from node.protocol.model.outpost_refs import KEPT_PREFIXES
 
 
@@ -16,6 +18,15 @@ class Plan:
 
     def __bool__(self) -> bool:
         return bool(self.in_the_way or self.writes or self.deletions)
+
+    def touched(self, head: str | None, new_head: str | None) -> set[str]:
+        """Returns the refs whose rules may refuse these steps. It has ``HEAD`` if the default
+        branch, which is ``head``, is among them, or is replaced by ``new_head``."""
+        default = RefName(head or "")
+        found = {*self.in_the_way, *self.writes, *self.deletions}
+        for ref in self.writes:  # a name that hides a ref counts as moving it
+            found.update(namesakes(ref, default), filter(None, [tracked_as(ref, default)]))
+        return found | {"HEAD"} if new_head or head in found else found
 
     def losses(self, here: Mapping[str, str], is_ancestor: Callable[[str, str], bool]) -> list[str]:
         """Describes the refs that are deleted, or overwritten other than by a fast-forward."""

@@ -32,19 +32,27 @@ class Report:
     uploaded: int
     missing_files: list[str]
     """The SHA-256 and one path of each large file missing from the cluster."""
+    rules_written: int
+    missing_rules: list[str]
+    """The source's protection rules that the cluster does not fully enforce, with the reasons."""
     left_out: list[str]
     warnings: list[str]
     problem: str
     """Why the command must fail, or an empty string."""
 
+    @property
+    def has_changed(self) -> bool:
+        return bool(self.written or self.deleted or self.uploaded or self.rules_written)
+
     def summary(self) -> str:
+        rules = f", {counted(self.rules_written, 'protection rule')}" if self.rules_written else ""
         if not self.created:
-            if not (self.written or self.deleted or self.uploaded):
+            if not self.has_changed:
                 return f"{self.repo_id} is {'unchanged' if self.problem else 'up to date'}"
             uploaded = f", {counted(self.uploaded, 'large file')} uploaded" if self.uploaded else ""
             return (
                 f"updated {self.repo_id}: {counted(self.written, 'ref')} written, "
-                f"{self.deleted:,} deleted{uploaded}"
+                f"{self.deleted:,} deleted{uploaded}{rules}"
             )
         counts = self._counts()
         files = self.large_files - len(self.missing_files)
@@ -54,7 +62,7 @@ class Report:
         )
         told += f", {counted(counts['notes'], 'note')}"
         told += f", {counted(counts['other_refs'], 'other ref')}" if counts["other_refs"] else ""
-        return told + (f", {counted(files, 'large file')}" if files else "")
+        return told + (f", {counted(files, 'large file')}" if files else "") + rules
 
     def as_json(self) -> dict[str, Any]:
         return {
@@ -71,6 +79,8 @@ class Report:
             "differing": self.differing,
             "only_here": self.only_here,
             "missing_files": self.missing_files,
+            "rules_written": self.rules_written,
+            "missing_rules": self.missing_rules,
             "warnings": self.warnings,
         }
 
@@ -84,6 +94,14 @@ class Report:
 
 def announce_losses(losses: Sequence[str], reporter: Reporter) -> None:
     announce((f"--prune {line}" for line in losses), reporter)
+
+
+def lacking_rules(name: str, missing: Sequence[str]) -> str:
+    lines = "".join(f"\n  {each}" for each in missing)
+    return (
+        f"{name} lacks some of the source's protection; to accept that, add --missing-rules, "
+        f"and set what you need with gitquorum repo protect {name}:{lines}"
+    )
 
 
 def divergence(name: str, refs: list[str]) -> str:

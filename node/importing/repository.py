@@ -9,6 +9,7 @@
 4. The large files that the cluster lacks are collected (``large_files.py``) and uploaded, before
    any ref points to them.
 5. The refs are written (``plan.py``), in pieces if necessary (``pieces.py``). Branches come last.
+   The source's protection rules are in place before that (``protection/``).
 6. The refs and large files in the cluster are read again, and compared with the source's.
 7. The settings are written, and the record of the run is removed (``run_record.py``).
 
@@ -26,7 +27,6 @@ from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass
 from pathlib import Path
 
-from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
 from node.access.unfinished import RemainingWork
 from node.answers.outcomes import Created, Edited
 from node.answers.repositories import PushLimits, Repository
@@ -41,22 +41,27 @@ from node.client.uploads import absent_from, upload_all
 from node.client.writes import settled, show_notes, write
 from node.common.import_source import creation_key, source_digest
 from node.common.text.wording import counted
+from node.importing.baseline import Baseline
 from node.importing.events import expected_events, hooks_of, review_events
 from node.importing.large_files import collect
 from node.importing.lfsconfig import redirects_in, warnings_about
 from node.importing.numbers import continue_above, last_in
 from node.importing.plan import Plan, plan
 from node.importing.pointers import Pointer, pointers_in, some_of
-from node.importing.report import Report, announce_losses, divergence
+from node.importing.protection.copier import RuleCopier
+from node.importing.protection.reading import rules_at
+from node.importing.protection.source_rules import SourceRules, Translation, translate
+from node.importing.report import Report, announce_losses, divergence, lacking_rules
 from node.importing.resumption import (
     check_related,
     check_resumable,
     check_same_import,
+    first_head,
     unfinished_run,
 )
 from node.importing.run_record import RunRecord
 from node.importing.selection import Selection, select
-from node.importing.settings import set_settings, unarchived
+from node.importing.settings import Copied, set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
 from node.importing.workspace import Workspace, workspace
 from node.protocol.features import Feature
@@ -83,12 +88,16 @@ class Job:
     prune: bool = False
     skip_invalid_refs: bool = False
     missing_files: bool = False
+    missing_rules: bool = False
+    rules: SourceRules | None = None
+    """The source's protection rules, if the caller has read them."""
     head: str | None = None
     """The default branch, as a full ref name. Defaults to the source's default branch."""
     about: str | None = None
     """``about``, ``public`` and ``archived`` are applied at the end of the import.
     ``None`` leaves a setting unchanged."""
     public: bool | None = None
+    """A repository that was complete before this run never becomes public."""
     archived: bool | None = None
     last_issue: int = 0
     """The highest number of an issue at the source, if its API has told."""
@@ -306,15 +315,22 @@ class _Import:
             announce_losses(steps.losses(sender.refs, self._is_ancestor), self._reporter)
         # The files are checked after the push. A node would also refuse a malformed pointer.
         sender.missing_files = True
-        moves_head = (
-            head is not None
-            and get(self._url, self._path).body_as(Repository).get("head", head) != head
+        source_rules = job.rules or rules_at(self._source, self._reporter)
+        settings, rules = self._copiers(translate(source_rules, there, head))
+        present_head = get(self._url, self._path).body_as(Repository).get("head", head)
+        moves_head = head not in (None, present_head) and self._may_move_head(
+            settings, present_head, live=live
         )
-        may_be_archived = job.archived is not None and self._created_version is None
+
+        may_be_archived = "archived" in settings.values and self._created_version is None
         must_unarchive = may_be_archived and (steps or files or moves_head)
+        touched = steps.touched(present_head, head if moves_head else None) if live else None
         with unarchived(self._url, self._name) if must_unarchive else nullcontext():
             upload_all(self._url, self._name, files, self._reporter, self._count_upload)
-            problem = self._write(sender, steps, head, moves_head=moves_head)
+            with rules.exempting(touched):
+                problem = self._write(sender, steps, head, moves_head=moves_head)
+        if moves_head and live and not problem:
+            settings.remember("head", head)
         shutil.rmtree(self._folder.large_files, ignore_errors=True)
 
         here = {
@@ -333,8 +349,16 @@ class _Import:
         warnings = warnings_about(redirects, clone_url(job.client_url or self._url, self._name))
         if there:  # any write would fix the object format of an empty repository
             warnings += self._write_last_number()
-        warnings += self._write_settings()
+        self._write_settings(settings, is_first=not live or self._earlier is not None)
         self._record.remove()
+
+        missing_rules, weakened = rules.compare(head)
+        warnings += [*settings.warnings, *source_rules.warnings, *weakened]
+        problems = [divergence(self._name, differing) if differing else problem]
+        if job.missing_rules:
+            left_out += missing_rules
+        elif missing_rules:
+            problems.append(lacking_rules(self._name, missing_rules))
         return Report(
             repo_id=str(self._repository),
             source=shown(job.source),
@@ -348,9 +372,11 @@ class _Import:
             large_files=len(pointers),
             uploaded=len(files),
             missing_files=missing,
+            rules_written=rules.written,
+            missing_rules=missing_rules,
             left_out=left_out,
             warnings=warnings,
-            problem=divergence(self._name, differing) if differing else problem,
+            problem="\n".join(filter(None, problems)),
         )
 
     def _write_last_number(self) -> list[str]:
@@ -360,19 +386,25 @@ class _Import:
         level = self._limits.get("level", LOWEST)
         return continue_above(self._url, self._repository, self._last_number, level)
 
-    def _write_settings(self) -> list[str]:
-        """Applies the job's settings, and returns the warnings."""
-        job = self._job
+    def _copiers(self, rules: Translation) -> tuple[Copied, RuleCopier]:
+        """Reads the repository's settings, and decides which of the source's replace them."""
         level = self._limits.get("level", LOWEST)
-        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(level) else SHORT_ABOUT_MAX
-        about = job.about
-        warnings = []
-        if about and len(about) > most:
-            about = f"{about[: most - 1]}…"
-            warnings.append(f"the description is cut to {most} characters")
-        settings = {"about": about, "public": job.public, "archived": job.archived}
-        set_settings(self._url, self._name, settings)
-        return warnings
+        baseline = Baseline(self._url, self._repository, level)
+        settings = Copied(baseline, level, overwrites=self._job.prune)
+        settings.add_about(self._job.about)
+        settings.add("archived", self._job.archived, initial=False)
+        return settings, RuleCopier(self._url, self._repository, rules, baseline)
+
+    def _write_settings(self, settings: Copied, *, is_first: bool) -> None:
+        public = None if self._job.public and not is_first else self._job.public
+        set_settings(self._url, self._name, {**settings.patch(), "public": public})
+
+    def _may_move_head(self, settings: Copied, present: str | None, *, live: bool) -> bool:
+        """An update keeps a default branch that was chosen here."""
+        if not live:
+            return True
+        initial = first_head(self._url, self._repository) or present
+        return settings.follows("head", present, initial)
 
     @contextmanager
     def _marked_if_slow(self) -> Iterator[None]:

@@ -135,6 +135,12 @@ def came_from(url: str, repository: RepositoryName, sources: Iterable[str]) -> s
     return by_digest.get(_source_of(url, repository) or "")
 
 
+def first_head(url: str, repository: RepositoryName) -> str | None:
+    """Returns the default branch with which the repository was created, if one was chosen."""
+    created, _ = _changes(url, repository)
+    return created["head"] if created else None
+
+
 def _source_of(url: str, repository: RepositoryName) -> str | None:
     """Returns the digest of the repository's import source, if one is recorded in its history."""
     created, _ = _changes(url, repository)

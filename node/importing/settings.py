@@ -4,10 +4,56 @@ Functions raise ``CommandError`` and ``NodeSilent``."""
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
+from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
 from node.access.visibility import Visibility
 from node.client.records import change, record
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
+from node.importing.baseline import Baseline
+from node.protocol.features import Feature
+
+_NOUNS = {"about": "description", "archived": "archived flag", "head": "default branch"}
+
+
+class Copied:
+    """Collects the source's settings that an import writes. It omits those that were changed here,
+    unless it ``overwrites`` them."""
+
+    def __init__(self, baseline: Baseline, level: int, *, overwrites: bool) -> None:
+        self.values: dict[str, object] = {}
+        self.warnings: list[str] = []
+        self._baseline = baseline
+        self._level = level
+        self._overwrites = overwrites
+        self._remembered: dict[str, object] = {}
+
+    def add(self, name: str, value: object, *, initial: object) -> None:
+        """``None`` leaves the setting unchanged."""
+        present = self._baseline.record.get(name, initial)
+        if value is not None and (value == present or self.follows(name, present, initial)):
+            self.values[name] = value
+            if value != initial or self._baseline.knows(name):
+                self.remember(name, value)
+
+    def add_about(self, about: str | None) -> None:
+        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._level) else SHORT_ABOUT_MAX
+        if about and len(about) > most:
+            about = f"{about[: most - 1]}…"
+            self.warnings.append(f"the description is cut to {most} characters")
+        self.add("about", about, initial="")
+
+    def follows(self, name: str, present: object, initial: object) -> bool:
+        """Whether the source's value may replace the present one. Adds a warning if not."""
+        if self._overwrites or self._baseline.follows(name, present, initial):
+            return True
+        self.warnings.append(f"the {_NOUNS[name]} was changed here, and differs from the source's")
+        return False
+
+    def remember(self, name: str, value: object) -> None:
+        self._remembered[name] = value
+
+    def patch(self) -> dict[str, object]:
+        return self.values | self._baseline.patch(self._remembered)
 
 
 def set_settings(url: str, name: str, settings: Mapping[str, object]) -> None:

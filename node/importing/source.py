@@ -5,8 +5,9 @@ import os
 import re
 import subprocess
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
+from urllib.parse import unquote, urlsplit
 
 from node.client.errors import CommandError
 from node.client.git import NO_GIT, settings_environment
@@ -47,6 +48,33 @@ class Remote:
 
     def listing(self) -> str:
         return self._repeating("ls-remote", "--symref", "--", self.url)
+
+    def resolved(self) -> str:
+        """Returns the URL after git's ``insteadOf`` settings."""
+        return self.git("ls-remote", "--get-url", "--", self.url).strip()
+
+    def credentials(self, url: str) -> tuple[str, str]:
+        """Returns the user name and the password that git has for a URL, without asking the user.
+        Either may be empty."""
+        try:
+            options = ("-c", "credential.interactive=false")
+            found = replace(self, quiet=True).git(
+                "credential", "fill", options=options, given=f"url={url}\n\n"
+            )
+        except CommandError:
+            return unquote(urlsplit(url).username or ""), ""
+        values = dict(line.partition("=")[::2] for line in found.split("\n"))
+        return values.get("username", ""), values.get("password", "")
+
+    def trusted_ca(self, url: str) -> str:
+        """Returns the certificates that git was told to trust for a URL, as PEM."""
+        try:
+            file = os.environ.get("GIT_SSL_CAINFO") or replace(self, quiet=True).git(
+                "config", "--type=path", "--get-urlmatch", "http.sslCAInfo", shown(url)
+            )
+            return Path(file.removesuffix("\n")).read_text(encoding="ascii", errors="ignore")
+        except (CommandError, OSError):
+            return ""
 
     def clone(self, copy: Path, patterns: Iterable[str] = ()) -> None:
         """Creates a bare clone with branches, tags and the refs that match ``patterns``.
@@ -94,7 +122,12 @@ class Remote:
                     raise
 
     def git(
-        self, command: str, *arguments: str, options: Sequence[str] = (), settings: Settings = ()
+        self,
+        command: str,
+        *arguments: str,
+        options: Sequence[str] = (),
+        settings: Settings = (),
+        given: str | None = None,
     ) -> str:
         """Returns git's output.
         Unless ``quiet`` is set, progress and prompts stay on the terminal."""
@@ -108,6 +141,7 @@ class Remote:
             done = subprocess.run(
                 ["git", *options, command, *arguments],
                 env=kept,
+                input=given,
                 stdout=subprocess.PIPE,
                 stderr=subprocess.PIPE if self.quiet else None,
                 encoding="utf-8",

@@ -2,6 +2,7 @@
 
 import os
 from collections.abc import Mapping, Sequence
+from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -9,7 +10,7 @@ import typer
 from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.client.repositories import clone_url
-from node.command.options import ClientUrl, Confirm, NodeUrl, never_ask
+from node.command.options import ClientUrl, Confirm, NodeUrl, Question, always_ask, never_ask
 from node.command.output import Output
 from node.command.previews import review
 from node.command.repo.import_summary import as_json, as_text, show_losses
@@ -61,6 +62,13 @@ def import_(
             help="With --all: leave out these repositories, such as 'old-*'. Repeatable.",
         ),
     ] = None,
+    public: Annotated[
+        bool,
+        typer.Option(
+            "--public",
+            help="With --all: make a new repository public if its source needs no sign-in.",
+        ),
+    ] = False,
     update: Annotated[
         bool,
         typer.Option(
@@ -97,15 +105,22 @@ def import_(
     missing_files: Annotated[
         bool, typer.Option("--missing-files", help="Skip files that the source has lost.")
     ] = False,
+    missing_rules: Annotated[
+        bool,
+        typer.Option(
+            "--missing-rules", help="Succeed even if some protection rules cannot be copied."
+        ),
+    ] = False,
     client_url: ClientUrl = "",
     confirm: Confirm = never_ask,
+    sends_events: Annotated[Question, always_ask("send these events")] = lambda question: True,
 ) -> dict[str, Any]:
-    """Copy a repository from another Git server: branches, tags, notes, default branch and large
-    files.
+    """Copy a repository from another Git server: branches, tags, notes, default branch, large
+    files and protection rules.
 
-    Releases, topics and wikis are copied only with --all. The command needs space for the whole
-    repository in TMPDIR. With --update, it uses ~/.cache/gitquorum/imports instead. If the command
-    is interrupted, run it again."""
+    A new repository is private. Releases, topics and wikis are copied only with --all. The command
+    needs space for the whole repository in TMPDIR. With --update, it uses
+    ~/.cache/gitquorum/imports instead. If the command is interrupted, run it again."""
     if prune and not update:
         raise CommandError("--prune needs --update", Exit.USAGE)
     if dry_run and not prune:
@@ -124,6 +139,11 @@ def import_(
         raise CommandError(problem, Exit.USAGE)
     if exclude and not all_:
         raise CommandError("--exclude needs --all", Exit.USAGE)
+    if public and not all_:
+        raise CommandError(
+            f"--public needs --all; after this import, run: gitquorum repo edit {name} --public",
+            Exit.USAGE,
+        )
     name = name or ""
     job = Job(
         source,
@@ -133,8 +153,10 @@ def import_(
         allow_unrelated=allow_unrelated,
         skip_invalid_refs=skip_invalid_refs,
         missing_files=missing_files,
+        missing_rules=missing_rules,
+        public=public or None,
         client_url=client_url,
-        confirm=confirm,
+        confirm=partial(_require, sends_events),
     )
     # A preview reads the source once more, so a script gets only the report of the run.
     if prune and not dry_run and confirm is not never_ask:
@@ -168,8 +190,7 @@ def import_(
     if report.created and not os.path.exists(source):
         advice.insert(
             0,
-            "only Git data was copied; --all with the owner's URL also copies releases, "
-            "topics and wikis",
+            "releases, topics and the wiki were not copied; --all with the owner's URL copies them",
         )
     result = report.as_json() | {"not_copied": NOT_COPIED}
     output.result(result, "\n".join([report.summary(), *left_out_lines(report.left_out), *advice]))
@@ -178,6 +199,11 @@ def import_(
     if report.problem:
         raise CommandError(report.problem)
     return result
+
+
+def _require(agrees: Question, question: str) -> None:
+    if not agrees(question):
+        raise CommandError("canceled; nothing was changed")
 
 
 def _removals(losses: Mapping[str, Sequence[str]]) -> list[Removal]:

@@ -120,18 +120,43 @@ class SourceApi:
     """A thread-safe API client.
     Setting the ``stopping`` event makes any wait raise ``KeyboardInterrupt``."""
 
-    def __init__(self, token: str, reporter: Reporter, stopping: threading.Event) -> None:
+    def __init__(
+        self,
+        token: str,
+        reporter: Reporter,
+        stopping: threading.Event,
+        *,
+        user: str | None = None,
+        ca: str = "",
+    ) -> None:
+        """With ``user``, the token is that account's password. ``ca`` has further trusted
+        certificates for ``get`` and ``query``, as PEM."""
         self.token = token
+        self._user = user
+        self._ca = ca
         self._reporter = reporter
         self._stopping = stopping
 
     @property
     def authorization(self) -> dict[str, str]:
+        if self._user is not None:
+            return self._basic(self._user)
         return {"Authorization": f"Bearer {self.token}"} if self.token else {}
+
+    def _basic(self, user: str) -> dict[str, str]:
+        encoded = b64encode(f"{user}:{self.token}".encode(errors="surrogateescape")).decode()
+        return {"Authorization": f"Basic {encoded}"} if self.token else {}
 
     def get(self, url: str) -> Response:
         return self.patiently(
-            lambda: _get_json(url, {"Accept": "application/json", **self.authorization})
+            lambda: _get_json(url, {"Accept": "application/json", **self.authorization}, self._ca)
+        )
+
+    def query(self, url: str, body: object) -> Response:
+        """Posts a GraphQL query. It changes nothing, so it is repeated like a GET."""
+        headers = {"Content-Type": "application/json", **self.authorization}
+        return self.patiently(
+            lambda: _get(url, headers, ANSWER_BYTES_MAX, msgspec.json.encode(body), self._ca)
         )
 
     def get_moved(self, url: str) -> Response:
@@ -165,13 +190,14 @@ class SourceApi:
         kind = ListTooLong if page.status == 422 and page is not first else CommandError
         raise kind(f"{page.url} returned {page.reason}")
 
+    def items_if_any(self, first: Response, shape: type[Item], what: str) -> Iterator[Item]:
+        """Like ``items``, for a route that some versions or editions of the host lack."""
+        return iter(()) if first.status == 404 else self.items(first, shape, what)
+
     def begin_clone(self, clone_url: str, user: str, is_final: IsFinal | None = None) -> Response:
         """Sends the first request of a clone with the token, and returns the beginning of the
         answer."""
-        basic = b64encode(f"{user}:{self.token}".encode()).decode()
-        return self._advertisement(
-            clone_url, {"Authorization": f"Basic {basic}"} if self.token else {}, is_final
-        )
+        return self._advertisement(clone_url, self._basic(user), is_final)
 
     def allows_anonymous_clone(self, clone_url: str) -> bool:
         return self._advertisement(clone_url, {"Git-Protocol": "version=2"}).is_advertisement
@@ -253,8 +279,8 @@ def origin_of(url: str) -> tuple[str, str]:
     )
 
 
-def _get_json(url: str, headers: Mapping[str, str]) -> Response:
-    found = _get(url, headers, ANSWER_BYTES_MAX)
+def _get_json(url: str, headers: Mapping[str, str], ca: str) -> Response:
+    found = _get(url, headers, ANSWER_BYTES_MAX, ca=ca)
     if len(found.body) == ANSWER_BYTES_MAX:
         raise CommandError(f"the answer of {url} exceeds {ANSWER_BYTES_MAX >> 20} MiB")
     if (
@@ -270,22 +296,28 @@ def _get_json(url: str, headers: Mapping[str, str]) -> Response:
     return found
 
 
-def _get(url: str, headers: Mapping[str, str], bytes_max: int) -> Response:
-    with opened(url, headers) as response:
+def _get(
+    url: str, headers: Mapping[str, str], bytes_max: int, body: bytes | None = None, ca: str = ""
+) -> Response:
+    with opened(url, headers, body, ca) as response:
         return Response(url, response.status, response.headers, read(url, response, bytes_max))
 
 
-def opened(url: str, headers: Mapping[str, str]) -> HTTPResponse:
-    """Sends one GET. Like ``read``, it raises ``Interrupted``, or ``CommandError`` if a repetition
-    cannot help."""
+def opened(
+    url: str, headers: Mapping[str, str], body: bytes | None = None, ca: str = ""
+) -> HTTPResponse:
+    """Sends one GET, or a POST of ``body``. Like ``read``, it raises ``Interrupted``, or
+    ``CommandError`` if a repetition cannot help."""
     # This opener has no default handlers, so it returns redirects and errors as normal responses.
     opener = OpenerDirector()
     opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
-    is_encrypted = url.startswith("https:")
-    opener.add_handler(HTTPSHandler(context=shared_context()) if is_encrypted else HTTPHandler())
     with _network_errors(url):
+        is_encrypted = url.startswith("https:")
+        opener.add_handler(
+            HTTPSHandler(context=shared_context(ca)) if is_encrypted else HTTPHandler()
+        )
         response: HTTPResponse = opener.open(
-            Request(url, None, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S
+            Request(url, body, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S
         )
     return response
 

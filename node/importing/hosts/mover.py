@@ -1,9 +1,10 @@
 """Imports one listed repository with its settings, and later compares it with its source.
 
-A repository becomes public only if an anonymous client can clone its source. An update never makes
-an existing repository public, because the repository may contain commits that the source lacks, or
-an admin may have made it private. No import makes a repository internal, because other people have
-accounts here than at the source.
+A repository becomes public only if the user asks for that, and an anonymous client can clone its
+source. That alone is not enough, because a firewall may be all that protects the source. A repeated
+import never makes an existing repository public, because the repository may contain commits that
+the source lacks, or an admin may have made it private. No import makes a repository internal,
+because other people have accounts here than at the source.
 """
 
 import threading
@@ -25,6 +26,8 @@ from node.importing.hosts.listing import Host
 from node.importing.hosts.numbers import last_issue
 from node.importing.hosts.plan import Move
 from node.importing.hosts.releases.copier import Copier
+from node.importing.protection.reading import rules_on
+from node.importing.protection.source_rules import SourceRules
 from node.importing.repository import Job, import_repository, pruned_refs
 from node.importing.selection import select
 from node.importing.settings import visibility_of
@@ -74,7 +77,12 @@ class Mover:
             return
 
         job = replace(
-            self._wanted, source=move.source, name=move.name, retry=partial(self._retry, move)
+            self._wanted,
+            source=move.source,
+            name=move.name,
+            public=None,
+            rules=SourceRules() if move.wiki_of else rules_on(self._api, self._host, move.hosted),
+            retry=partial(self._retry, move),
         )
         reporter = _Named(self._reporter, move.name, self._stopping)
         copier = Copier(self._url, self._host, self._api, move, job, reporter)
@@ -95,7 +103,7 @@ class Mover:
         job = replace(job, last_issue=last_issue(self._api, self._host, move))
         report = import_repository(self._url, job, reporter)
         move.report = report
-        if report.written or report.deleted or report.uploaded or not found.ok:
+        if report.has_changed or not found.ok:
             move.result = "imported" if report.created else "updated"
         else:
             move.result = "unchanged"
@@ -114,11 +122,8 @@ class Mover:
                     "to make it internal like its source: "
                     f"gitquorum repo edit {move.name} --internal"
                 )
-        elif self.with_settings and job.public is None and was != "public":
-            move.notes.append(
-                f"it stays {was}; to make it public like its source: "
-                f"gitquorum repo edit {move.name} --public"
-            )
+        elif self.with_settings and job.public is not False:
+            self._note_visibility(move)
         if report.problem:
             move.fail(report.problem, "differs")
         if not report.refs:
@@ -134,6 +139,14 @@ class Mover:
             if (wrote_releases or wrote_topics) and move.result == "unchanged":
                 move.result = "updated"
             self._copiers[move.name] = copier
+
+    def _note_visibility(self, move: Move) -> None:
+        now = visibility_of(self._url, move.name)
+        if now != "public":
+            move.notes.append(
+                f"it is {now} here; to make it public like its source: "
+                f"gitquorum repo edit {move.name} --public"
+            )
 
     def events(self, move: Move) -> list[Events]:
         """Returns the many events that webhooks would get. It lists the source only if a hook
@@ -187,7 +200,8 @@ class Mover:
             is_hidden = (
                 parent and parent.report and visibility_of(self._url, parent.name) != "public"
             )
-            return None if is_hidden or (exists and self._wanted.update) else True
+            is_update = exists and self._wanted.update
+            return True if self._wanted.public and not (is_hidden or is_update) else None
         if was == "internal" and move.hosted.is_internal and not restricted:
             return None
         if was != "private" and not self._wanted.update:

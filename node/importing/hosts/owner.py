@@ -48,7 +48,7 @@ def import_all(
     url: str, wanted: Job, reporter: Reporter, *, jobs: int, exclude: Sequence[str] = ()
 ) -> OwnerOutcome:
     """``wanted.source`` is the owner's URL. ``wanted.name`` is the target owner, and defaults to
-    the source owner."""
+    the source owner. ``wanted.public`` allows new repositories to be public like their sources."""
     run = _planned(url, replace(wanted, has_reviewed_events=True), reporter, jobs, exclude)
     with reporter.waiting("looking for webhooks …"):
         expected = run.events()

@@ -215,7 +215,7 @@ def test_an_organization_is_migrated_from_gitea_and_later_updated(tmp_path: Path
                 listed = cluster.cli("repo", "list", "--owner", "acme", "--json").json()
                 return {each["repo_id"]: each["version"] for each in listed}
 
-            assert move() == {"imported": 2 * REPOSITORIES, "skipped": 1}
+            assert move("--public") == {"imported": 2 * REPOSITORIES, "skipped": 1}
             for name, work in works.items():
                 call(old, "PATCH", f"/repos/{name}", archived=False)
                 files[name]["later.psd"] = add_large_file(work, "later.psd")

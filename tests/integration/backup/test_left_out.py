@@ -64,8 +64,9 @@ def test_every_field_of_a_register_and_a_listing_is_accounted_for():
             ("acme", {"kind": "group"}, Group),
         )
         for field in struct.__struct_fields__
-        # These are no settings: they say where long lists are stored, and that a restore runs.
-        if field not in ("parts", "unfinished")
+        # These are no settings: they say where long lists are stored, that a restore runs, and
+        # which settings come from an import.
+        if field not in ("parts", "unfinished", "imported")
     ],
 )
 def test_every_field_of_an_access_record_is_listed_unless_it_was_restored(name, kind, field):

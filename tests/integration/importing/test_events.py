@@ -1,5 +1,7 @@
 """An import says which webhooks would get an event for each old tag, before it writes anything."""
 
+import io
+
 import pytest
 
 from node.client.errors import CommandError
@@ -31,7 +33,7 @@ class Warnings(Recorder):
 
 
 def decline(question):
-    raise CommandError("canceled")
+    return False
 
 
 def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_path):
@@ -53,7 +55,7 @@ def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_pa
         tag("v1", "v1.1", "v1.2", "v1.3", "v2")
 
         with pytest.raises(CommandError, match="canceled"):
-            run(confirm=decline)
+            run(sends_events=decline)
         assert get(node.url, "/repos/acme/web").status == 404
         assert run() == [
             f"the webhook release ({TARGET}) will get 6 events, 5 of them for tags",
@@ -61,7 +63,7 @@ def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_pa
         ]
 
         tag("v3", "v4", "v5")
-        assert run(update=True, confirm=decline) == []
+        assert run(update=True, sends_events=decline) == []
 
 
 @pytest.mark.slow
@@ -73,6 +75,10 @@ async def test_the_import_of_an_owner_warns_once_for_each_hook(tmp_path, capsys,
             work = move.add(name)
             for number in range(4):
                 work.git("tag", f"v{number}")
-        printed = await move.shell.run(f"repo import --all {move.host.url}/acme")
+        monkeypatch.setattr("sys.stdin", io.StringIO())
+        printed = await move.shell.run(f"repo import --all {move.host.url}/acme", code=2)
+        assert "--yes" in printed.err
+        assert (await move.shell.rest("GET", "/repos/acme/web")).status == 404
+        printed = await move.shell.run(f"repo import --all {move.host.url}/acme --yes")
         assert printed.err.count("the webhook") == 1
         assert "will get 10 events, 8 of them for tags" in printed.err

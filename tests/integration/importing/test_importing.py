@@ -286,6 +286,7 @@ def test_a_push_without_a_whole_report_has_an_unknown_outcome(
     path = source_of(node, f"broken-{status}")
     with answering(Answers()) as server:
         server.answer("GET /hooks?repository=team%2Fbroken", 200, {"hooks": []})
+        server.answer("GET /whoami", 200, {"access": "open"})
         server.answer("POST /repos", 201, {"version": 1})
         server.answer("GET /repos/team/broken", 200, {})
         server.answer("GET /repos/team/broken/refs?limit=1000", 200, {"refs": [], "next": None})

@@ -18,7 +18,7 @@ async def test_a_repeated_import_copies_only_the_remaining_repositories(
         move.add("behind-sign-in", archived=True)
         move.describe("late")
         move.describe("yarn.lock")
-        results = await move.run("team", code=1)
+        results = await move.run("team --public", code=1)
         assert results == {
             "open": "imported",
             "behind-sign-in": "imported",
@@ -46,15 +46,52 @@ async def test_a_repeated_import_copies_only_the_remaining_repositories(
         }
 
 
+@pytest.mark.parametrize("product", ["gitea", "github", "gitlab"])
+async def test_nothing_becomes_public_unless_that_is_asked_for(
+    tmp_path, capsys, monkeypatch, product
+):
+    async with migration(tmp_path, capsys, monkeypatch, product) as move:
+        move.add("open", anonymous=True, has_wiki=True)
+        move.add_wiki("open", anonymous=True)
+        move.add("staff", visibility="internal")
+        for options in ("", "--update", "--public"):
+            await move.run(options)
+            for record in (await move.records()).values():
+                assert record.keys().isdisjoint({"public", "internal"})
+            assert "repo edit acme/open --public" in "\n".join(move.found["open"]["notes"])
+
+
+async def test_an_update_keeps_the_settings_that_were_changed_here(tmp_path, capsys, monkeypatch):
+    async with migration(tmp_path, capsys, monkeypatch) as move:
+        for name in ("edited", "following"):
+            move.add(name, description="first").git("branch", "develop")
+        await move.run()
+        await move.shell.rest("PATCH", "/repos/acme/edited", {"head": "refs/heads/develop"})
+        await move.here.edit({"acme/edited": {"about": "ours", "archived": True}})
+        for name in ("edited", "following"):
+            move.describe(name, description="second")
+        await move.run("--update")
+        assert await move.records() == {
+            "acme/edited": {"about": "ours", "archived": True},
+            "acme/following": {"about": "second"},
+        }
+        shown = (await move.shell.rest("GET", "/repos/acme/edited")).body
+        assert shown["head"] == "refs/heads/develop"
+        assert sum("was changed here" in each for each in move.found["edited"]["notes"]) == 3
+
+        await move.run("--update --prune")
+        assert (await move.records())["acme/edited"] == {"about": "second"}
+
+
 async def test_an_update_makes_repositories_private_but_never_public(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         closing = move.add("closing", anonymous=True)
         move.add("opening")
-        await move.run()
+        await move.run("--public")
         closing.commit("confidential")
         move.describe("closing", private=True)
         move.describe("opening", anonymous=True)
-        printed = await move.shell.run(f"repo import --all {move.host.url}/acme --update")
+        printed = await move.shell.run(f"repo import --all {move.host.url}/acme --update --public")
         assert "gitquorum repo edit acme/opening --public" in printed.out
         assert "updated: 1, unchanged: 1" in printed.out
         assert not any(record.get("public") for record in (await move.records()).values())
@@ -179,7 +216,7 @@ async def test_an_import_that_has_left_the_list_is_explained_and_made_private(
     async with migration(tmp_path, capsys, monkeypatch) as move:
         for name in ("gone", "kept", "moved", "missed", "closed"):
             move.add(name, anonymous=True)
-        await move.run()
+        await move.run("--public")
         await move.here.create("acme/ours", public=True)
         move.listed.clear()
         move.describe("closed", has_code=False)
@@ -216,7 +253,7 @@ async def test_a_wiki_with_pages_becomes_a_repository_that_is_no_more_visible(
         move.advertise("denied.wiki", status=403)
         wikis = {
             name: result
-            for name, result in (await move.run(code=1)).items()
+            for name, result in (await move.run("--public", code=1)).items()
             if name.endswith(".wiki")
         }
         assert wikis == {
@@ -312,11 +349,11 @@ async def test_git_is_tried_again_if_the_source_answers_again(tmp_path, capsys, 
         assert failed == ["ls-remote", "clone"]
 
 
-async def test_a_single_import_says_that_it_copies_only_git_data(tmp_path, capsys, monkeypatch):
+async def test_a_single_import_says_that_it_leaves_releases_behind(tmp_path, capsys, monkeypatch):
     async with migration(tmp_path, capsys, monkeypatch) as move:
         move.add("web")
         assert (
-            "only Git data"
+            "were not copied"
             in (await move.shell.run(f"repo import {move.host.url}/acme/web.git acme/web")).out
         )
 
@@ -331,6 +368,7 @@ async def test_wrong_arguments_are_refused_before_the_source_is_contacted(
             "--all {} --jobs 0",
             "{}",
             "{} a/b --jobs 2",
+            "{} a/b --public",
             "{} a/b --exclude c",
         ):
             await move.shell.run(f"repo import {wrong.format(f'{move.host.url}/acme')}", code=2)

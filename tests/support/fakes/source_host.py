@@ -99,6 +99,8 @@ class Migration:
 
     async def records(self):
         found = (await self.shell.rest("GET", "/access")).body["records"]
+        for record in found.values():
+            record.pop("imported", None)  # digests, which are no settings
         return {name: record for name, record in found.items() if "/" in name}
 
     def _answer(self, asked):

@@ -1,0 +1,60 @@
+"""Remembers which settings an import has written, so that an update can tell the source's changes
+from an admin's.
+
+``RepositoryRecord.imported`` holds a digest of each value, by the name of the setting or the
+pattern of the rule. A value that still has this digest follows the source. Any other value was
+chosen here, and stays. Below level 9 nothing is stored, so every value that differs from both the
+default and the source's counts as chosen here.
+"""
+
+import json
+from collections.abc import Mapping
+from hashlib import sha256
+
+from node.answers.access import WhoAmI
+from node.answers.records import ShownRecord
+from node.client.records import Patch, records
+from node.client.rest import get
+from node.protocol.features import Feature
+from node.protocol.model.names import RepositoryName
+
+
+class Baseline:
+    """Methods raise ``CommandError`` and ``NodeSilent``."""
+
+    def __init__(self, url: str, repository: RepositoryName, level: int) -> None:
+        caller = get(url, "/whoami").body_as(WhoAmI)
+        self.account = caller.get("account", "")
+        """The importing account. It is empty for an operator."""
+        self.has_settings = caller.get("access") == "tokens"
+        self.record: ShownRecord = {}
+        """The repository's settings, as last read. They are empty unless the caller is an admin."""
+        self._url = url
+        self._key = repository.key
+        self._is_stored = self.has_settings and Feature.IMPORTED_SETTINGS.allowed_at(level)
+        self.read()
+
+    def read(self) -> ShownRecord:
+        if self.has_settings:
+            self.record = records(self._url, self._key, entries=False).get(self._key, {})
+        return self.record
+
+    def knows(self, name: str) -> bool:
+        return name in self.record.get("imported", {})
+
+    def wrote(self, name: str, value: object) -> bool:
+        """Whether this is the value that an import has last given to the setting."""
+        return self.record.get("imported", {}).get(name) == _digest(value)
+
+    def follows(self, name: str, present: object, initial: object) -> bool:
+        """Whether the setting is as an import has left it, or else still has its initial value."""
+        return self.wrote(name, present) if self.knows(name) else present == initial
+
+    def patch(self, written: Mapping[str, object]) -> Patch:
+        """Returns the patch of the record that remembers these values."""
+        new = {name: _digest(each) for name, each in written.items() if not self.wrote(name, each)}
+        return {"imported": new} if new and self._is_stored else {}
+
+
+def _digest(value: object) -> str:
+    return sha256(json.dumps(value, sort_keys=True).encode()).hexdigest()[:16]

@@ -1,0 +1,121 @@
+"""The rules that a source has, and their translation into this cluster's rules."""
+
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+
+import msgspec
+
+from node.access.protect import ALWAYS
+from node.access.records import Protection
+from node.importing.protection.globs import BRANCHES, Glob
+from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule
+
+HEAD = "HEAD"
+
+PEOPLE = "it names people, teams or keys of the source"
+CODE_OWNERS = "it requires the review of code owners"
+SIGNATURES = "it requires signed commits"
+LINEAR_HISTORY = "it requires a linear history"
+CONVERSATIONS = "it requires resolved conversations"
+ONE_APP = "it accepts a status only from one app, and here any writer may report it"
+
+
+@dataclass(frozen=True, slots=True)
+class SourceRule:
+    name: str
+    """What the source calls the rule."""
+    refs: Sequence[Glob | str]
+    """A string is already a pattern of this cluster."""
+    rule: Rule
+    lacks: Sequence[str] = ()
+    """The requirements that ``rule`` cannot express."""
+    exceptions: Sequence[Glob | str] = ()
+    is_stand_in: bool = False
+    """Whether ``rule`` only stands in for a rule that could not be read."""
+
+    def existing(self, refs: Collection[str], head: str | None) -> set[str]:
+        """Returns those of the refs to which the rule applies."""
+
+        def matching(globs: Sequence[Glob | str]) -> set[str]:
+            names = {head if each == HEAD else each for each in globs}
+            found = (each.matching(refs) for each in globs if isinstance(each, Glob))
+            return {ref for ref in refs if ref in names}.union(*found)
+
+        return matching(self.refs) - matching(self.exceptions)
+
+
+@dataclass(slots=True)
+class SourceRules:
+    rules: list[SourceRule] = field(default_factory=list)
+    problems: list[str] = field(default_factory=list)
+    """Why rules that probably exist are unknown. They fail the import."""
+    warnings: list[str] = field(default_factory=list)
+    """Why further rules cannot be ruled out."""
+
+
+@dataclass(frozen=True, slots=True)
+class Translation:
+    rules: Mapping[str, Rule]
+    """The rules by pattern."""
+    stand_ins: Collection[str]
+    """The patterns whose rules are not completely known."""
+    missing: Sequence[str]
+    """Names each rule of the source that these rules do not fully express."""
+
+
+def stand_in(branch: str, reason: str, known: Rule = UNRESTRICTED) -> SourceRule:
+    """Reserves a protected branch for admins, because its rule is unknown."""
+    lack = f"it cannot be read, so only admins may write to the branch here ({reason})"
+    rule = Rule(push=Allowed.ADMINS) & known
+    return SourceRule(branch, [BRANCHES + branch], rule, [lack], is_stand_in=True)
+
+
+def lacking(requirements: Mapping[str, object]) -> list[str]:
+    """Returns the descriptions of the requirements that are switched on."""
+    return [description for description, is_on in requirements.items() if is_on]
+
+
+def translate(found: SourceRules, refs: Collection[str], head: str | None) -> Translation:
+    """``refs`` and ``head`` are the source's. Rules for the same pattern are combined."""
+    rules: dict[str, Rule] = {}
+    stand_ins = set[str]()
+    missing = list(found.problems)
+    for each in found.rules:
+        patterns, is_lasting = _patterns(each, refs, head)
+        lacks = list(each.lacks)
+        if not is_lasting:
+            lacks.append("its pattern has no equivalent here, so it covers no future refs")
+        if lacks:
+            missing.append(f"the rule {each.name}: {'; '.join(lacks)}")
+        for pattern in patterns:
+            rules[pattern] = rules.get(pattern, UNRESTRICTED) & each.rule
+        if each.is_stand_in:
+            stand_ins.update(patterns)
+
+    for pattern, rule in list(rules.items()):
+        try:
+            msgspec.convert(rule.stored(), Protection)
+        except msgspec.ValidationError as error:
+            missing.append(f"the rule {pattern}: only admins may write here, because {error}")
+            rules[pattern] = replace(Rule(push=Allowed.ADMINS), force=rule.force)
+        if rule.stored() == (Rule() if pattern in ALWAYS else UNRESTRICTED).stored():
+            del rules[pattern]
+    return Translation(rules, stand_ins, missing)
+
+
+def _patterns(rule: SourceRule, refs: Collection[str], head: str | None) -> tuple[set[str], bool]:
+    """Returns the patterns, and whether they cover future refs too. Where no pattern fits, each
+    existing ref gets a rule of its own."""
+    if rule.exceptions:
+        return rule.existing(refs, head), False
+    patterns = set[str]()
+    is_lasting = True
+    for each in rule.refs:
+        if isinstance(each, str):
+            patterns.add(each)
+        elif equivalent := each.patterns(refs):
+            patterns.update(equivalent)
+        else:
+            patterns |= each.matching(refs)
+            is_lasting = False
+    return patterns, is_lasting
