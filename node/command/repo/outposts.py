@@ -148,11 +148,8 @@ def conflicts(url: NodeUrl, name: RepoName, output: Output) -> None:
         for page in get_pages(url, path, failed, ConflictPage, _LATER_PAGES)
         for each in page["conflicts"]
     ]
-    lines = [
-        line
-        for each in found
-        for line in (each["name"], *(f"  {command}" for command in _commands(each)))
-    ]
+    # The second command deletes the conflict ref, so it must not run after a failed merge.
+    lines = [f"{each['name']}\n  {' && '.join(_commands(each))}" for each in found]
     heading = (
         f"{name} has {counted(len(found), 'conflict')}. To merge one, check out its branch and run:"
     )
