@@ -66,7 +66,7 @@ def test_a_signed_in_laptop_keeps_working_after_a_node_moves(tmp_path, monkeypat
     assert "as ada/first" in cli(
         "login", url, "--ca-file", ca, stdin=f"{admin}\r\n".encode("utf-16")
     )
-    cli("repo", "import", f"{url}/gitquorum/selfcheck.git", "ada/web")
+    cli("repo", "import", f"{url}/gitquorum/selfcheck.git", "ada/web", "--missing-rules")
     run("git", "clone", f"{url}/ada/web.git")
     run("git", "-C", "web", "push", "origin", "HEAD:refs/heads/laptop")
     cli("backup", "backups")
