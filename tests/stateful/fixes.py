@@ -17,6 +17,8 @@ from node.service.backups import schedules
 from node.service.lfs.files import LargeFileService
 from node.service.pulls.keeper import CommitKeeper
 from node.service.write import client_pushes
+from node.service.write.push import Pushes
+from node.service.write.pusher import ClientPusher
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 from tests.stateful.rights import fixes as of_rights
 
@@ -131,6 +133,20 @@ _FIXES = (
         "A pull request keeps the last head of its deleted branch.",
         (rewritten(CommitKeeper, "before_push", ("if not deleted:", "if True:")),),
         scenario="abandon_pull",
+    ),
+    Mutation(
+        "first-pointer",
+        "L4",
+        "A repository that has never had a large file refuses a pointer without its file.",
+        (rewritten(Pushes, "_lacking_files", ("(push.has_files or by)", "push.has_files")),),
+        scenario="push_pointer_without_file",
+    ),
+    Mutation(
+        "locks-enforced",
+        "L11",
+        "A push cannot change a file that somebody else has locked.",
+        (replaced(ClientPusher, "obeys_locks", False),),
+        scenario="change_locked_file",
     ),
     Mutation(
         "default-branch",

@@ -144,6 +144,7 @@ def test_a_lock_blocks_other_users_until_an_admin_unlocks_the_file(
     assert "this needs admin" in his.git("lfs", "unlock", "--force", "logo.psd", ok=False).said
     track(his, logo=b"second")
     assert "logo.psd - ada" in his.git("-c", "lfs.locksverify=true", "push", ok=False).said
+    assert "ada has locked logo.psd" in his.git("push", ok=False).said
     assert "ada had locked it" in ssh.cli("lfs", "unlock", name, "logo.psd").out
     his.git("-c", "lfs.locksverify=true", "push")
 
@@ -161,7 +162,7 @@ def test_exactly_one_of_twenty_concurrent_locks_on_a_path_succeeds(direct: Clust
     assert len({answer.body["lock"]["id"] for answer in answers}) == 1
 
 
-def test_refs_can_be_migrated_before_their_large_files(
+def test_refs_precede_their_large_files_only_with_a_push_option(
     direct: Cluster, work: Work, tmp_path: Path
 ) -> None:
     old = direct.url(1, direct.create())
@@ -172,7 +173,8 @@ def test_refs_can_be_migrated_before_their_large_files(
     git("clone", "-q", "--mirror", old, "web.git", cwd=tmp_path)
     mirror = Work(tmp_path / "web.git")
     mirror.git("lfs", "fetch", "--all")
-    mirror.git("push", "--no-verify", "--mirror", new)
+    assert "not uploaded" in mirror.git("push", "--no-verify", "--mirror", new, ok=False).err
+    mirror.git("push", "--no-verify", "-o", "missing-files", "--mirror", new)
     mirror.git("lfs", "push", "--all", new)
     check = cloned(new, tmp_path / "check")
     check.git("lfs", "fetch", "--all")

@@ -45,7 +45,7 @@ def node(tmp_path):
 def push_file(node, name, content, ref="refs/heads/main"):
     (node.work / name).write_bytes(content)
     node.server.commit(node.work, name)
-    node.git("push", node.remote(BIG), f"HEAD:{ref}", "v1", cwd=node.work)
+    node.git("push", "-o", "missing-files", node.remote(BIG), f"HEAD:{ref}", "v1", cwd=node.work)
 
 
 def test_a_partial_restore_blocks_clones_and_can_be_resumed(node, monkeypatch, tmp_path):
