@@ -140,10 +140,9 @@ async def test_a_sha256_repository_supports_pushes_reads_edits_and_maintenance(t
         work.git("add", ".")
         work.git("commit", "-qm", "second")
         work.git("tag", "-m", "v1", "v1")
-        assert (
-            "large file"
-            in (await run_git(work.path, "push", remote, "main", "v1", "main:topic")).err
-        )
+        pushing = (remote, "main", "v1", "main:topic")
+        assert "large file" in (await run_git(work.path, "push", *pushing, ok=False)).err
+        await run_git(work.path, "push", "-o", "missing-files", *pushing)
         assert LARGE_SHA256 in json.dumps(
             (await shell.rest("GET", f"/repos/{WEB}/missing-files")).body
         )

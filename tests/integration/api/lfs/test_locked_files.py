@@ -10,11 +10,12 @@ from node.protocol.model.names import RepositoryName
 from node.service.write.push import Pushes
 from tests.support.cluster.harness import git
 from tests.support.github import file
-from tests.support.in_process import outposts
+from tests.support.in_process import outposts, ssh_listener
 from tests.support.in_process.outposts import Clone
 from tests.support.in_process.runtime import A
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import WEB, team
+from tests.support.values.ssh import need
 
 LOGO = "logo.psd"
 REFUSAL = f"ada has locked {LOGO}"
@@ -146,6 +147,22 @@ async def test_a_lock_that_the_check_has_not_seen_stops_the_push(tmp_path, capsy
         await bob.commit(LOGO)
         assert "a file has just been locked" in await bob.push(ok=False)
         assert REFUSAL in await bob.push(ok=False)
+
+
+@pytest.mark.slow
+async def test_over_ssh_only_a_key_of_the_holder_changes_the_file(tmp_path):
+    need("ssh")
+    async with ssh_listener.ssh_site(tmp_path) as here:
+        name = RepositoryName.parse(ssh_listener.WEB)
+        service = here.site.service
+        await here.site.edit({name.key: {"grants": {"bob": "write"}}})
+        ada = await service.access.credential((await here.site.account("ada")).token)
+        await service.locks.lock(name, LOGO, by=ada)
+        await here.git("clone", here.url, "work")
+        work = Clone(here.folder / "work", here.url)
+        await work.commit(LOGO)
+        assert REFUSAL in (await here.git("push", key="bob", cwd=work.path, ok=False)).err
+        await here.git("push", key="ada", cwd=work.path)
 
 
 async def test_an_outpost_and_its_home_enforce_the_locks_of_home(tmp_path):
