@@ -9,9 +9,9 @@ import pytest
 
 from node.service.read import checked_ranges
 from node.service.read.checked_ranges import BLOCK_BYTES
-from tests.integration.api.lfs.test_lost_files import LARGE_BYTES, NODES, files_in
 from tests.support.github import WEB
 from tests.support.in_process.runtime import A
+from tests.support.stored_files import LARGE_BYTES, NODES, files_in
 from tests.support.values.lfs import pointer
 
 CONTENT = random.Random(1).randbytes(LARGE_BYTES + 77)
