@@ -32,6 +32,9 @@ EXCEPTIONS = {
     "the expiry of another host's address, which is then asked for again": (
         "node/hooks/mirrors/lfs_batch.py"
     ),
+    "a prediction of what a backup will displace, which this clock will also date": (
+        "node/command/schedule/job.py"
+    ),
     "a unique name": (
         "node/storage/git/repair/rescue.py node/storage/journal/startup/recovery.py "
         "node/storage/reset.py node/command/drill/drill.py"

@@ -105,9 +105,9 @@ class _Narrowing:
 
         for field in ROLE_FIELDS:
             result[field] = self._roles(saved.get(field, {}), later.get(field, {}))
-        for field, identity in _IDENTITIES.items():
-            before = saved.get(field, {})
-            result[field] = _credentials(before, later.get(field, {}), identity, self._maker)
+        for kind, identity in _IDENTITIES.items():
+            before = saved.get(kind, {})
+            result[kind] = _credentials(before, later.get(kind, {}), identity, self._maker)
         logins = {(issuer_of(label), who) for label, who in later.get("links", {}).items()}
         links = saved.get("links", {}).items()
         result["links"] = {label: who for label, who in links if (issuer_of(label), who) in logins}

@@ -355,7 +355,7 @@ class RestoreRun:
         moved = (order.only[0], order.new_name.lower()) if order.new_name else None
         try:
             backup = self._folder.backup(order.number)
-            closed = self._later and self._later.closed(order, backup)
+            closed = self._later.closed(order, backup) if self._later else None
             rights = Rights(
                 self._source,
                 self._folder,

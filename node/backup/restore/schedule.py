@@ -58,7 +58,7 @@ def restore_schedule(url: str, folder: BackupSet, backup: Backup, reporter: Repo
             f"the schedule of backups to {plan.destination} ({error}); "
             "see: gitquorum schedule-backup --help"
         ]
-    retention = Keep(**plan.keep).options or "--keep-all"
+    retention = Keep.of_schedule(plan.keep).options or "--keep-all"
     credentials = "the credentials that you gave" if given else "its saved credentials"
     reporter.progress(
         f"the restored schedule for {plan.destination} has {retention}, and stores {credentials}"

@@ -33,7 +33,7 @@ def interrupt_each_write(s):
     saved_names = set(s.listed())
     s.cluster.must("backup", first)
     shutil.copytree(first, later)
-    _edit(s, 3)
+    _edit_without_closing(s)
     s.cluster.must("backup", later)
 
     s.cluster.found_again()
@@ -115,6 +115,15 @@ def _edit(s, count, reserved=(), *, deletes=False):
             s.must(*request)
             made.append(request)
     return made
+
+
+def _edit_without_closing(s):
+    """What a later backup closes would stay closed, unless an earlier run had restored it."""
+    old = s.pick(s.listed())
+    new = f"{old.partition('/')[0]}/later"
+    s.must("POST", f"/repos/{old}/rename", {"to": new})
+    s.must("PATCH", "/access", {new: {"grants": {s.pick(USERS): "admin"}}})
+    s.must("PATCH", "/access", {s.pick(GROUPS): {"members": {s.pick(USERS): "admin"}}})
 
 
 def _move(s, reserved):
