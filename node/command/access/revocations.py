@@ -13,6 +13,7 @@ from node.client import token_warning
 from node.client.errors import CommandError
 from node.client.records import Kept, Patch, change, created_by, portions, record, records
 from node.client.rest import get, linearizable_reads
+from node.client.restoration import record_revocation
 from node.client.writes import settled, write
 from node.command.options import Question
 from node.command.output import Output
@@ -71,6 +72,11 @@ def revoke_everybodys(url: str, output: Output, ask: Question) -> None:
     ):
         raise CommandError("nothing was revoked")
 
+    if not record_revocation(url):
+        output.warning(
+            "if the unfinished restore adds accounts or repositories, they bring their saved "
+            "credentials: run this command again then, or first run: gitquorum upgrade finalize"
+        )
     caller = who.get("account", "")
     _revoke(url, {name: _revocation(name) for name in holders if name != caller}, before)
     _revoke_in_trash(url, None, output)

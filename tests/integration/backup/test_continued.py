@@ -10,8 +10,8 @@ from node.backup.restore.rebuild import Rebuild
 from node.backup.restore.rights import Rights
 from node.client.errors import CommandError
 from node.client.records import records
-from node.client.restoration import record_revocation
 from node.client.uploads import upload_all
+from node.command.access.revocations import revoke_everybodys
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
 from tests.integration.backup.outages import outage_in
@@ -125,7 +125,7 @@ def test_a_rerun_adds_no_credential_once_everybodys_were_revoked(saved, tmp_path
     with operated(tmp_path / "node") as node:
         with outage_in(Rights, "_write"):
             restore(node.url, folder, Recorder())
-        assert record_revocation(node.url)
+        revoke_everybodys(node.url, Recorder(), lambda _: True)
         assert "bob: token old" in restore(node.url, folder, Recorder())["left_out"]
         assert records(node.url) == expected | {"bob": {"kind": "user"}}
 
