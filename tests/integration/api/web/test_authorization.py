@@ -84,12 +84,13 @@ ADMINISTRATION = {
     "/-/admin/webhooks": ({"eve", "reader", "owner", "boss", "operator"}, 403),
 }
 
+FOR_GUESTS = {*OPEN, *SIGNED_IN} - {"/pushes"}
 ROLES = {
     # Maps each viewer to the pages they may see in the public repository and in the private
     # repository.
     "stranger": (OPEN, {}),
-    "eve": (OPEN | SIGNED_IN, {}),
-    "reader": (OPEN | SIGNED_IN, OPEN | SIGNED_IN),
+    "eve": (FOR_GUESTS, {}),
+    "reader": (FOR_GUESTS, OPEN | SIGNED_IN),
     "owner": (OF_A_REPOSITORY, OF_A_REPOSITORY),
     "boss": (OF_A_REPOSITORY, OF_A_REPOSITORY),
     "operator": (OF_A_REPOSITORY, OF_A_REPOSITORY),
