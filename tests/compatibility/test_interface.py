@@ -31,6 +31,10 @@ INTENDED_BREAKS = {
         "event git judges every pack from now on",
         "event git refused a plain pack",
     ],
+    "An import fails if it may not read the rules of the source's protected branches.": [
+        "$URL/alice copies --jobs 2 --json => exit 0",
+        "$URL/alice copies --jobs 2 --json => $.counts.imported",
+    ],
     "An import counts the pull requests of a gitquorum source, so this list is empty.": [
         "$URL/alice copies --jobs 2 --json => $.left_behind.pull_requests.uncounted_in[]",
     ],
