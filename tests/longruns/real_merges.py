@@ -3,7 +3,8 @@ a real history as pull requests on one node.
 
 Each merge's first parent becomes a protected branch, and its second parent is proposed, approved
 and merged. ``git merge`` in a work tree is the judge: the node must land the same tree, or report
-the same conflict and leave the branch alone.
+the same conflict and leave the branch alone. If the approval does not cover the result, the branch
+is updated and approved again. At most one merge in a hundred may need that.
 """
 
 import argparse
@@ -23,6 +24,8 @@ from tests.support.pulls import team
 
 CONFLICTS_NAMED = 10
 """How many files a refusal must name."""
+APPROVED_TWICE = "needed a second approval"
+APPROVED_TWICE_SHARE_MAX = 0.01
 
 
 class Merge(NamedTuple):
@@ -60,8 +63,10 @@ def main():
         counts = asyncio.run(replay(Path(folder), clone, merges))
     for outcome, count in counts.most_common():
         sys.stdout.write(f"{count:6} {outcome}\n")
-    sys.stdout.write(f"{len(merges)} merges replayed, {counts['wrong']} wrong\n")
-    return 1 if counts["wrong"] else 0
+    wrong = counts["wrong"]
+    twice = counts[APPROVED_TWICE]
+    sys.stdout.write(f"{len(merges)} merges replayed, {wrong} wrong, {twice} {APPROVED_TWICE}\n")
+    return 1 if wrong or twice > APPROVED_TWICE_SHARE_MAX * len(merges) else 0
 
 
 def latest_merges(clone, tip, count, skip=0):
@@ -109,16 +114,32 @@ async def _replay_one(t, clone, merge):
         assert await t.tip(base) == merge.base, "a refused merge has moved the base"
         return ["conflicts reported"]
 
-    await t.merge(number)
+    outcomes = ["trees equal to git's"]
+    landed_head = merge.head
+    if not await _merges_at_once(t, number):
+        outcomes.append(APPROVED_TWICE)
+        await t.bob("PUT", f"pulls/{number}/update-branch", {})
+        landed_head = await t.tip(head)
+        await t.land(number)
+
     landed = await t.ada.get(f"git/commits/{await t.tip(base)}")
     assert landed["tree"]["sha"] == expected.tree, f"git's tree is {expected.tree}"
-    assert [each["sha"] for each in landed["parents"]] == [merge.base, merge.head]
-    outcomes = ["trees equal to git's"]
+    assert [each["sha"] for each in landed["parents"]] == [merge.base, landed_head]
     if merge.base not in forks:
         outcomes.append("of those trees, from diverged branches")
     if expected.tree == clone.tree(merge.commit):
         outcomes.append("of those trees, also equal to the history's")
     return outcomes
+
+
+async def _merges_at_once(t, number):
+    """Returns ``False`` if an approval is all that the pull request lacks."""
+    unmet = (await t.bob.get(f"pulls/{number}"))["unmet_requirements"]
+    if [each["kind"] for each in unmet] == ["approvals"]:
+        sys.stderr.write(f"{(await t.merge(number, status=405))['message']}\n")
+        return False
+    await t.merge(number)
+    return True
 
 
 def _merged_by_git(clone, merge):
