@@ -268,7 +268,8 @@ def _change(
     elif rule is None and refs not in own:
         output.warning(f"there was no rule for {refs}; see: {see}")
     _warn_of_overlaps(url, name, key, refs, own, output)
-    if "/" in key and rule is not None and refs not in found.get("protect", {}):
+    is_new = rule is not None and refs not in found.get("protect", {})
+    if "/" in key and is_new and "write" not in (rule or {}).get("force", ()):
         _warn_of_withheld_refs(url, name, refs, output)
     kind = "repo_id" if "/" in key else "owner"
     output.result({kind: key, "protect": {refs: rule}, **done})

@@ -108,6 +108,11 @@ async def test_refs_that_are_older_than_the_rule_are_withheld(tmp_path, capsys, 
             "matches"
         ] == []
 
+        visitor = await t.site.account("ann", admin=True)
+        listing = (await visitor.get(f"/{WEB}/refs")).body.decode()
+        assert "/files/refs/tags/release/1" in listing
+        assert "/files/release/1" not in listing
+
         await stock("-C", "copy", "push", "--quiet", "origin", ":refs/tags/release/1")
         await t.rita("GET", "git/ref/tags/release/1", status=404)
         await shell.run(f"repo protect {WEB} 'release/*' --off --yes")
