@@ -12,6 +12,7 @@ from tests.stateful.rights import commands
 from tests.stateful.rights.decisions import Request, allows
 from tests.stateful.rights.edits import Edit, perform
 from tests.stateful.rights.model import ADAS_TOKEN, GUEST, OPERATOR, Credential
+from tests.stateful.rights.offboarding import depart
 from tests.stateful.rights.rules import (
     credentials,
     owners,
@@ -122,6 +123,8 @@ def restore_an_earlier_backup(s):
     for _ in range(6):
         with suppress(NoEffect):
             perform(s, s.pick(CLOSING)(s)._replace(by=OPERATOR))
+    leaver = s.model.name_of(s.account())
+    perform(s, depart("user", "disable", leaver, revoke=True)._replace(by=OPERATOR))
     renamed = s.writable_repository()
     old = s.model.name_of(renamed)
     new = f"{old.partition('/')[0]}/later-{next(s.numbers)}"
