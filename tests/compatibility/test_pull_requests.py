@@ -2,15 +2,19 @@
 one that is restored from its backup."""
 
 from contextlib import closing
+from dataclasses import replace
+from functools import partial
 
 import pytest
 
 from tests.compatibility import level_8, metadata, receiver
 from tests.compatibility.checks import check_no_data_was_given_up, clone
-from tests.compatibility.fixtures import NODES, Installation, having, restricted, unpack
+from tests.compatibility.fixtures import NODES, TIMEOUT_S, Installation, having, restricted, unpack
 from tests.compatibility.level_8 import API, APP, AUTHOR, REVIEWER, acting_as
-from tests.support.cluster.harness import free_port_range
+from tests.support.cluster.harness import free_port_range, git
+from tests.support.waiting import wait
 
+API_OF = "/api/v3/repos"
 pytestmark = [
     pytest.mark.cluster,
     pytest.mark.long,
@@ -52,8 +56,38 @@ def test_the_backup_of_pull_requests_is_restored_into_a_new_cluster(release, tmp
         cluster.cli("backup", "verify", backup)
         cluster.cli("restore", backup)
         check_data(cluster, 2)
-        pulls = cluster.expected["pulls"].values()
-        check_heads(cluster, 2, [each for each in pulls if not each["branch_deleted"]])
+        cluster.cli("repo", "sweep", APP, "--now", "--yes")
+        check_heads(cluster, 2, cluster.expected["pulls"].values())
+
+
+def test_stored_data_gets_the_safe_defaults(release, tmp_path):
+    with receiver.receiving(), closing(unpack(release, "reviewed", tmp_path)) as cluster:
+        cluster.settings = receiver.SETTINGS
+        cluster.up()
+        cluster.wait_ready()
+        expected = cluster.expected
+
+        published = expected["published"]
+        removed = f"{API_OF}/{published['repository']}/git/commits/{published['removed_commit']}"
+        assert cluster.served(1, removed).status == 200
+        assert replace(cluster, token="").served(1, removed).status == 404
+        for maker in expected["set_up_by"].values():
+            status = replace(cluster, token=maker["token"]).served(1, API).status
+            assert (status == 200) is not maker["disabled"]
+        for name, fork in expected["forks"].items():
+            is_clean = partial(has_none_of, cluster, name, fork["unreached_objects"])
+            wait(is_clean, TIMEOUT_S, f"{name} is cleaned", 1.0)
+
+        cluster.cli("upgrade", "finalize")
+        cluster.cli("repo", "sweep", APP, "--now", "--yes")
+        check_heads(cluster, 1, expected["pulls"].values())
+        cluster.cli("verify")
+
+
+def has_none_of(cluster, name, oids):
+    folder = cluster.home / "node-1" / "data" / f"{name}.git"
+    listed = git("cat-file", "--batch-all-objects", "--batch-check=%(objectname)", cwd=folder)
+    return set(listed.out.split()).isdisjoint(oids)
 
 
 def check_data(cluster, node):

@@ -214,3 +214,25 @@ async def test_a_guest_gets_no_large_file_of_a_removed_commit_or_of_a_draft(tmp_
         for content in (b"removed", b"unreleased"):
             assert await downloads(ada, content)
             assert not await downloads(Api(here), content)
+
+
+@pytest.mark.parametrize("earlier", [{}, {"internal": True}])
+async def test_publishing_reveals_no_head_that_had_left_its_branch_before(tmp_path, earlier):
+    async with team(tmp_path) as them:
+        here = them.site
+        await here.edit({WEB: {"public": True}})
+        await them.propose("open")
+        await here.edit({WEB: {"public": False, **earlier}})
+        await them.propose("closed")
+        await them.bob("PATCH", "pulls/2", {"state": "closed"})
+        heads = [await them.write("open", "open", "secret\n"), await them.tip("closed")]
+        for branch in ("open", "closed"):
+            await them.bob("DELETE", f"git/refs/heads/{branch}")
+        await here.edit({WEB: {"public": True}})
+
+        guest = Api(here)
+        for number, head in enumerate(heads, 1):
+            assert await fetches(them.rita, head)
+            assert not await fetches(guest, head)
+            await them.rita("GET", f"pulls/{number}/files", None, 200)
+            await guest("GET", f"pulls/{number}/files", None, 404)
