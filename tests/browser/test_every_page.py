@@ -44,7 +44,7 @@ VISITS = {
     "refs": Visit("/ada/web/refs", "v1.0"),
     "pull requests": Visit("/ada/web/pulls", "Add a list"),
     "new pull request": Visit("/ada/web/pull/new/stable...topic", "Create pull request"),
-    "pull request": Visit("/ada/web/pull/1", "Ready to merge"),
+    "pull request": Visit("/ada/web/pull/1", "not all statuses have passed"),
     "commits of a request": Visit("/ada/web/pull/1/commits", "Add a list", signed_in=False),
     "files of a request": Visit("/ada/web/pull/1/files", "src/new.py"),
     "edit a request": Visit("/ada/web/pull/1/edit", "Base branch"),

@@ -75,6 +75,7 @@ async def test_a_head_is_clean_only_if_its_statuses_have_passed(t, state):
     assert await graphql(t.rita, "mergeStateStatus") == "UNSTABLE"
     page = await visit(t, "bob", PULL)
     assert "not all statuses have passed" in page.words
+    assert "Ready to merge" not in page.words
     assert "Merge pull request" in page.labels
 
     await t.bob("POST", "statuses/topic", {"state": "success", "context": "optional"})
