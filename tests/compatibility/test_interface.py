@@ -25,6 +25,11 @@ from tests.compatibility.fixtures import (
 from tests.support.values.ssh import need
 
 INTENDED_BREAKS = {
+    "With --revoke, a departing account's webhook is removed, so the successor's log lacks it.": [
+        f"log bob --since 2001-01-01T00:00 --until 2101-01-01T00:00 --json => $[].{side}.{field}"
+        for side in ("before", "after")
+        for field in ("by", "owned", "refs", "repos", "since", "url")
+    ],
     "Four steps that could fail are gone, and so are the events that reported their failures.": [
         "event not noted as applied",
         "event the process of a slow fetch did not end well",
