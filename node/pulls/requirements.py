@@ -215,6 +215,8 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
         return f"it is not known whether {name} has pushed to {pull.head}, so {way_out}"
     if approval.base != pull.base:
         return f"{name} has approved a merge into {approval.base}, and must review again"
+    if not approval.fork and approval.head == case.head:
+        return f"{pull.base} has moved, which has changed the diff, so {name} must review again"
     if seen in case.assessment.gone:
         return f"the commit that {name} has approved is gone, so {name} must review again"
     if seen in case.assessment.displaced:

@@ -1,9 +1,10 @@
-"""Finds out whether a commit could be read in a smaller diff, before its request got a new base.
+"""Finds out whether a commit could be read in a smaller diff, before its base changed or moved.
 
 An approval through the API names only its commit, and no node knows when its author has read the
 diff. The repository's history shows which bases the request has had, and where they have been.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
@@ -13,7 +14,7 @@ from node.ports.errors import EditRefused
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
 from node.pulls import notes
-from node.pulls.commits import Commits
+from node.pulls.commits import Commits, Diff
 from node.pulls.records import Pull, Review, branch_ref
 from node.replica.history import PAGE_MAX, HistoryReader
 from node.service.pulls.pushers import CHANGES_MAX, SEARCHES_MAX
@@ -21,6 +22,8 @@ from node.service.pulls.reads import tip_of
 
 TIPS_MAX = 16
 """A former base that has had more tips is taken to have had a part of the change."""
+FORKS_MAX = 16
+"""A commit that has had more merge bases is taken to have had a smaller diff."""
 
 
 class _Write(NamedTuple):
@@ -61,6 +64,55 @@ class FormerBases:
             if len(tips) > TIPS_MAX or await adds_commits(commits, register, pull, head, tips):
                 return name
         return ""
+
+    async def has_shown_less(
+        self, register: Register, pull: Pull, diff: Diff, earlier: Review | None, commits: Commits
+    ) -> bool:
+        """Whether the request has shown this head in a diff that does not cover what would land
+        now. A branch can contain a commit and drop its change. Once the base has that commit, the
+        same head undoes it. ``earlier`` is as in ``hiding``."""
+        writes = await self._writes(register, pull)
+        for at, write in enumerate(writes):
+            if earlier and write.review == earlier.id:
+                writes = writes[at:]
+                break
+        if not writes:
+            return False
+
+        forks = _Forks(commits, register, diff.head, {pull.base_oid: diff.fork})
+        try:
+            for name, tips in (await self._tips_below(register, pull, diff.head, writes)).items():
+                await (forks.along(tips) if name == pull.base else forks.each(tips))
+            others = [Diff(fork, diff.head) for fork in forks.found - {diff.fork}]
+            if not others or len(others) >= FORKS_MAX:
+                return bool(others)
+            now = await commits.assess(register, pull.base_oid, diff.head, others)
+        except EditRefused:  # a tip is gone, or the comparison is too large
+            return True
+        return set(now.equal).difference(now.displaced, now.outgrown) != set(others)
+
+    async def _tips_below(
+        self, register: Register, pull: Pull, head: Oid, writes: Sequence[_Write]
+    ) -> dict[str, list[Oid]]:
+        """Returns the tips of each base, newest first, while the request's branch was at ``head``.
+        A base that is deleted gives way to the next one before any write shows that."""
+        bases = [*(each.base for each in writes), pull.base]
+        names = {branch_ref(name): name for name in (*bases, pull.head)}
+        tips = {name: tip_of(register, name) or ZERO_OID for name in names.values()}
+        found = defaultdict[str, dict[Oid, None]](dict)
+        at = len(writes) - 1
+        versions = range(writes[0].version, register.position.version + 1)[-CHANGES_MAX:]
+        async with aclosing(self._history.backward(register, versions)) as entries:
+            async for entry in entries:
+                while writes[at].version > entry.change.position.version:
+                    at -= 1
+                base = next((name for name in bases[at:] if tips[name] != ZERO_OID), None)
+                if base and tips[pull.head] == head:
+                    found[base][tips[base]] = None
+                for request in reversed(entry.change.requests):
+                    moves = (each for each in request.updates if each.ref in names)
+                    tips.update({names[each.ref]: each.old for each in moves})
+        return {name: list(oids) for name, oids in found.items()}
 
     async def _writes(self, register: Register, pull: Pull) -> Sequence[_Write]:
         """Returns them oldest first, from the opening of the request if the history has that."""
@@ -105,6 +157,40 @@ class FormerBases:
                 updates = (each for request in entry.change.requests for each in request.updates)
                 tips.update(each.old for each in updates if each.ref == ref)
         return tips - {ZERO_OID}
+
+
+class _Forks:
+    """Collects the merge bases of one commit with the tips of branches."""
+
+    def __init__(
+        self, commits: Commits, register: Register, head: Oid, known: dict[Oid, str]
+    ) -> None:
+        self._commits = commits
+        self._register = register
+        self._head = head
+        self._known = known
+
+    @property
+    def found(self) -> set[str]:
+        return set(self._known.values())
+
+    async def each(self, tips: Sequence[Oid]) -> None:
+        for tip in tips[:TIPS_MAX]:
+            await self._of(tip)
+
+    async def along(self, tips: Sequence[Oid]) -> None:
+        """A branch that needs approvals only moves forward. So between two of its tips that give
+        the same merge base, no other gives another."""
+        is_same = await self._of(tips[0]) == await self._of(tips[-1])
+        if not is_same and len(tips) > 2 and len(self.found) <= FORKS_MAX:
+            middle = len(tips) // 2
+            await self.along(tips[: middle + 1])
+            await self.along(tips[middle:])
+
+    async def _of(self, tip: Oid) -> str:
+        if tip not in self._known:
+            self._known[tip] = await self._commits.fork(self._register, tip, self._head)
+        return self._known[tip]
 
 
 async def adds_commits(

@@ -105,11 +105,13 @@ class Reviews:
                 id=edited.new_id(),
                 author=attempt.login,
                 verdict=new.verdict,
-                base=await self._base_seen(caller, attempt, pull, new),
+                base=pull.base,
                 head=diff.head,
                 fork=diff.fork,
                 at_ms=attempt.now_ms,
             )
+            if new.verdict == "approved" and new.head and not new.fork:
+                review = await self._as_seen(caller, attempt, pull, review)
             edited.add_review(review)
             if new.body.strip():
                 edited.put(_comment(attempt, review.id, new.body, kind="review"))
@@ -156,20 +158,22 @@ class Reviews:
     def _is_by(self, attempt: Attempt, review: Review) -> bool:
         return people.is_among(self._access.state, attempt.login, [review.author])
 
-    async def _base_seen(self, caller: Caller, attempt: Attempt, pull: Pull, new: NewReview) -> str:
-        """An approval that names only its commit may be of the diff against a former base.
-        If that diff was smaller, the approval is stored for that base, and so does not count."""
-        if new.verdict != "approved" or new.head is None or new.fork:
-            return pull.base
-        earlier = [
-            each
-            for each in pull.reviews
-            if (each.verdict, each.head) == ("approved", new.head) and self._is_by(attempt, each)
-        ]
-        former = await self._former_bases.hiding(
-            attempt.register, pull, new.head, earlier[-1] if earlier else None, caller.commits
-        )
-        return former or pull.base
+    async def _as_seen(
+        self, caller: Caller, attempt: Attempt, pull: Pull, review: Review
+    ) -> Review:
+        """An approval that names only its commit may be of an earlier diff. If that was smaller,
+        the approval is stored for the former base, or without a merge base, and does not count."""
+        approvals = (each for each in reversed(pull.reviews) if each.verdict == "approved")
+        same = (each for each in approvals if each.head == review.head)
+        earlier = next((each for each in same if self._is_by(attempt, each)), None)
+        register = attempt.register
+        bases = self._former_bases
+        if former := await bases.hiding(register, pull, review.head, earlier, caller.commits):
+            return replace(review, base=former)
+        diff = Diff(review.fork, review.head)
+        if await bases.has_shown_less(register, pull, diff, earlier, caller.commits):
+            return replace(review, fork="")
+        return review
 
     async def dismiss(
         self, caller: Caller, number: int, identifier: int, reason: str
