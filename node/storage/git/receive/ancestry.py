@@ -1,11 +1,13 @@
-"""Detects whether a push rewinds a branch, by searching the new tip's history for the old tip."""
+"""Searches histories for a commit: to detect whether a push rewinds a branch, and to find the merge
+that has brought the commit at which a branch begins."""
 
+from collections.abc import Collection, Sequence
 from pathlib import Path
 
 from node.protocol.model.ids import Oid
 from node.protocol.model.object_format import ObjectFormat
 from node.storage.git.packs.packfile import Parents
-from node.storage.git.process import Git, Spawned
+from node.storage.git.process import Git, GitProcess, Spawned
 from node.storage.git.receive.index_pack import objects_of
 
 
@@ -28,17 +30,48 @@ async def descends(
 ) -> bool | None:
     """Runs git to check whether ``new`` descends from ``old``.
     Returns ``None`` if git fails, e.g. if a commit is missing."""
-
-    def spawn() -> Spawned:
-        git_dir = git.empty_git_dir(ObjectFormat.of(new))
-        objects = objects_of(repository, quarantine)
-        environment = git.environment({}, {"GIT_DIR": git_dir, **objects})
-        return git.spawn(["merge-base", "--is-ancestor", old, new], environment, git.home)
-
-    async with await git.start(spawn) as process:
+    words = ["merge-base", "--is-ancestor", old, new]
+    async with await _start(git, repository, quarantine, ObjectFormat.of(new), words) as process:
         process.end_input()
         while await process.read():
             pass
         process.release()
         code, _ = await git.threads.finish(process.spawned.wait)
     return {0: True, 1: False}.get(code)
+
+
+async def containing(
+    git: Git, repository: Path, quarantine: str | None, commit: Oid, tips: Collection[Oid]
+) -> list[Oid]:
+    """Runs git to find the tips that have ``commit`` in their history, ancestors first.
+    It skips those that are missing."""
+    wanted = frozenset(tips)
+    found = [commit] if commit in wanted else []
+    order = ["--topo-order", "--reverse"]
+    words = ["rev-list", "--ignore-missing", "--ancestry-path", *order, "--stdin"]
+    async with await _start(git, repository, quarantine, ObjectFormat.of(commit), words) as process:
+        await process.feed("\n".join((f"^{commit}", *wanted, "")).encode())
+        process.end_input()
+        rest = ""
+        while chunk := await process.read():
+            *lines, rest = (rest + chunk.decode()).split("\n")
+            found += (Oid(line) for line in lines if line in wanted)
+        process.release()
+        code, _ = await git.threads.finish(process.spawned.wait)
+    return [] if code else found
+
+
+async def _start(
+    git: Git,
+    repository: Path,
+    quarantine: str | None,
+    object_format: ObjectFormat,
+    words: Sequence[str],
+) -> GitProcess:
+    def spawn() -> Spawned:
+        git_dir = git.empty_git_dir(object_format)
+        objects = objects_of(repository, quarantine)
+        environment = git.environment({}, {"GIT_DIR": git_dir, **objects})
+        return git.spawn(words, environment, git.home)
+
+    return await git.start(spawn)
