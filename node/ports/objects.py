@@ -75,6 +75,15 @@ class Quarantine(Protocol):
         """
         ...
 
+    async def containing(self, commit: Oid, tips: Collection[Oid]) -> list[Oid]:
+        """Returns the tips that have ``commit`` in their history, ancestors first. It skips those
+        that are missing. Call it only before ``promote``.
+
+        Raises:
+            Busy: too many pushes are under way.
+        """
+        ...
+
     async def run_pre_receive(
         self,
         program: Path,

@@ -437,6 +437,9 @@ class FakeQuarantine:
         repository = self._store.repositories.get(self._name)
         return old <= new if repository and old in repository.refs.values() else None
 
+    async def containing(self, commit: Oid, tips: Collection[Oid]) -> list[Oid]:
+        return sorted(tip for tip in set(tips) if commit <= tip)
+
     async def run_pre_receive(
         self,
         program: Path,

@@ -35,7 +35,7 @@ from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.read import lfs_pointers as pointers
 from node.storage.git.receive import pushed_files
-from node.storage.git.receive.ancestry import descends, leads_to
+from node.storage.git.receive.ancestry import containing, descends, leads_to
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
 from node.storage.git.receive.index_pack import (
@@ -309,6 +309,11 @@ class ReceivedObjects:
         await self._intake.write_out()
         async with self._shared.turn(self._intake.client, small=True):
             return await descends(self._shared.git, self._repository, self._folder, old, new)
+
+    async def containing(self, commit: Oid, tips: Collection[Oid]) -> list[Oid]:
+        await self._intake.write_out()
+        async with self._shared.turn(self._intake.client, small=True):
+            return await containing(self._shared.git, self._repository, self._folder, commit, tips)
 
     async def run_pre_receive(
         self,
