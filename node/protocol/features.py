@@ -90,6 +90,8 @@ class Feature(Enum):
     IMPORTED_SETTINGS = 9, "remembering which settings and rules an import has written"
     OUTPOST_PUSHERS = 9, "recording every pusher when an outpost sends several pushes as one"
     MERGED_TITLES = 9, "keeping the title with which a pull request was merged"
+    ISSUED_CREDENTIALS = 9, "stopping the credentials that a departed admin has issued to accounts"
+    SCHEDULE_MAKERS = 9, "recording who has chosen the bucket of a backup schedule"
 
     def __init__(self, level: int, description: str) -> None:
         self.level = level
