@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from node.access.actors import Actor
 from node.access.protect import RequiredStatus, Rule, covering, lists_client, required_by
 from node.access.rules import Who, right_of
-from node.ports.errors import EditRefused
-from node.protocol.model.ids import Oid, RefName
+from node.ports.errors import EditRefused, HistorySkipped
+from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
 from node.pulls import people
 from node.pulls.commits import Assessment, Commits
@@ -272,12 +272,21 @@ class PullReader:
 
     async def _makers_in(self, register: Register, pull: Pull) -> dict[str, people.Makers]:
         """The record need not have them. A credential also becomes a pusher by changing the base,
-        and release 0.9.0 has stored no makers."""
-        return {
-            login: await self._makers.of(register.repository, login, pull.created_ms)
-            for login in pull.pushers
-            if Actor.parse(login).is_repository_token
-        }
+        and release 0.9.0 has stored no makers. A credential that has pushed before the request was
+        opened may have been revoked or replaced by then."""
+        credentials = [login for login in pull.pushers if Actor.parse(login).is_repository_token]
+        if not credentials:
+            return {}
+        pushers: Mapping[str, Pushes] = {}
+        with suppress(HistorySkipped):
+            pushers = (await self._pushers.since(register, pull.head_ref, [ZERO_OID])).pushers
+
+        makers = {}
+        for login in credentials:
+            first_ms = pushers[login].first_ms if login in pushers else pull.created_ms
+            since_ms = min(first_ms, pull.created_ms)
+            makers[login] = await self._makers.of(register.repository, login, since_ms)
+        return makers
 
     def must_fast_forward(self, register: Register, who: Who, rules: Iterable[Rule]) -> bool:
         """A rule without approvals wants its statuses on the very commit that lands."""

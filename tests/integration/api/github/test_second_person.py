@@ -78,6 +78,17 @@ async def test_another_admin_can_approve_the_push_of_a_token(t):
     await t.merge(1)
 
 
+async def test_another_admin_can_approve_if_the_token_was_revoked_before_the_opening(t):
+    await t.branch("topic")
+    await t.write("topic", "first", "1\n", by=await token(t, WEB, by="ada"))
+    await revoke(t)
+    await t.open("topic")
+    await t.review(1, by=t.ada)
+    assert MADE_BY_ADA in await t.refusal(1)
+    await t.review(1, by=t.dave)
+    await t.merge(1)
+
+
 async def test_a_record_without_the_maker_is_judged_with_it(t, monkeypatch):
     async def as_in_the_last_release(_reader, _register, pushers):
         return list(pushers)
