@@ -26,8 +26,9 @@ BLOCKS_CHARGED_MIN = 256
 """An entry of the cache counts as at least this many blocks, for its overhead."""
 PASSES_MAX = 32
 """How many files are read to their ends at once."""
-PASS_WAIT_S = 25.0
-"""How long a request waits for that. git-lfs gives up after 30 s of silence."""
+PASSES_WAITING_MAX = 1024
+STALL_S = 25.0
+"""A request waits for such a read until all of them have made no progress for this long."""
 
 Source = Callable[[int], AsyncGenerator[bytes | Stored, None]]
 """Streams a file from an offset. A read from 0 to the end must fail if the bytes are damaged."""
@@ -82,6 +83,8 @@ class CheckedRanges:
     def __init__(self) -> None:
         self._known = LruCache[Hashable, BlockChecksums](BLOCKS_MAX)
         self._passes: dict[Hashable, asyncio.Task[BlockChecksums | NodeError]] = {}
+        self._slots = asyncio.Semaphore(PASSES_MAX)
+        self._read_bytes = 0
         self._tasks = Tasks()
 
     async def close(self) -> None:
@@ -111,13 +114,17 @@ class CheckedRanges:
     async def _after_pass(self, key: Hashable, source: Source) -> BlockChecksums:
         """Waits for a read of the whole file. Requests share it, and it outlasts them."""
         if key not in self._passes:
-            if len(self._passes) >= PASSES_MAX:
-                raise Busy(f"this node is already verifying {PASSES_MAX} files; try again")
+            if len(self._passes) >= PASSES_MAX + PASSES_WAITING_MAX:
+                raise Busy("too many files are waiting to be verified on this node; try again")
             self._passes[key] = self._tasks.spawn(self._pass(key, source))
         task = self._passes[key]
-        await asyncio.wait([task], timeout=PASS_WAIT_S)
+
+        seen_bytes = None
+        while not task.done() and seen_bytes != self._read_bytes:
+            seen_bytes = self._read_bytes
+            await asyncio.wait([task], timeout=STALL_S)
         if not task.done() or task.cancelled():
-            raise Busy("this node is still verifying the file before it sends a range; try again")
+            raise Busy("the read that verifies this file has stalled; try again")
         result = task.result()
         if isinstance(result, NodeError):
             raise result
@@ -127,7 +134,7 @@ class CheckedRanges:
         try:
             for _ in range(2):  # after damage, the source turns to another copy
                 with suppress(FileRefused):
-                    checksums = await _checksums_of(source)
+                    checksums = await self._checksums_of(source)
                     blocks = max(checksums.size_bytes // BLOCK_BYTES, BLOCKS_CHARGED_MIN)
                     return self._known.put(key, checksums, blocks)
             return ReadUnavailable(_DAMAGE)
@@ -136,10 +143,10 @@ class CheckedRanges:
         finally:
             del self._passes[key]
 
-
-async def _checksums_of(source: Source) -> BlockChecksums:
-    checksums = BlockChecksums()
-    async with aclosing(as_bytes(source(0))) as pieces:
-        async for piece in pieces:
-            checksums.update(piece)
-    return checksums
+    async def _checksums_of(self, source: Source) -> BlockChecksums:
+        checksums = BlockChecksums()
+        async with self._slots, aclosing(as_bytes(source(0))) as pieces:
+            async for piece in pieces:
+                checksums.update(piece)
+                self._read_bytes += len(piece)
+        return checksums

@@ -7,10 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from node.ports.errors import Busy
 from node.service.read import checked_ranges
-from node.service.read.checked_ranges import BLOCK_BYTES
+from node.service.read.checked_ranges import BLOCK_BYTES, PASSES_MAX, STALL_S, CheckedRanges
 from tests.support.github import WEB
-from tests.support.in_process.runtime import A
+from tests.support.in_process.runtime import A, simulated
 from tests.support.stored_files import LARGE_BYTES, NODES, files_in
 from tests.support.values.lfs import pointer
 
@@ -18,8 +19,8 @@ CONTENT = random.Random(1).randbytes(LARGE_BYTES + 77)
 
 
 async def test_ranges_have_the_right_bytes_and_share_one_read_of_the_file(tmp_path, monkeypatch):
-    passes = Mock(wraps=checked_ranges._checksums_of)
-    monkeypatch.setattr(checked_ranges, "_checksums_of", passes)
+    passes = Mock(wraps=checked_ranges.BlockChecksums)
+    monkeypatch.setattr(checked_ranges, "BlockChecksums", passes)
     edges = (0, 1, BLOCK_BYTES - 1, BLOCK_BYTES, LARGE_BYTES, len(CONTENT) - 1)
     async with files_in("disks", tmp_path, monkeypatch) as files:
         await files.upload(CONTENT)
@@ -62,13 +63,30 @@ async def test_a_resumption_that_finds_earlier_damage_is_refused(tmp_path, monke
         assert (await files.transfer(A, "GET", CONTENT, range=rest)).status == 409
 
 
-async def test_a_range_that_has_to_wait_too_long_can_be_repeated(tmp_path, monkeypatch):
-    async with files_in("disks", tmp_path, monkeypatch) as files:
-        await files.upload(CONTENT)
-        with monkeypatch.context() as patch:
-            patch.setattr(checked_ranges, "PASS_WAIT_S", 0)
-            assert (await files.transfer(A, "GET", CONTENT, range="bytes=5-9")).status == 503
-        assert (await files.transfer(A, "GET", CONTENT, range="bytes=5-9")).body == CONTENT[5:10]
+def slow_source(pause_s, pieces):
+    async def source(offset):
+        for _ in range(pieces):
+            await asyncio.sleep(pause_s)
+            yield b"x"
+
+    return source
+
+
+@simulated
+async def test_ranges_wait_for_slow_reads_and_for_their_turn():
+    source = slow_source(STALL_S / 2, 10)
+    ranges = CheckedRanges()
+    waiting = (ranges.checksums(key, source) for key in range(PASSES_MAX + 1))
+    assert {each.size_bytes for each in await asyncio.gather(*waiting)} == {10}
+
+
+@simulated
+async def test_a_range_fails_while_the_read_stalls_and_can_be_repeated():
+    source = slow_source(STALL_S * 1.5, 1)
+    ranges = CheckedRanges()
+    with pytest.raises(Busy):
+        await ranges.checksums("file", source)
+    assert (await ranges.checksums("file", source)).size_bytes == 1
 
 
 @pytest.mark.slow
