@@ -102,8 +102,6 @@ class Submitted:
     judged_head: RefName | None = None
     """The default branch at the time of the branch protection check.
     Updates to a newer default branch are refused."""
-    expects_no_locks: bool = False
-    """Whether a push was checked on a copy that had no locks. A lock rejects it (L11)."""
     list_version: int | None = None
     """The version of the repository list used to check the request.
     A newer name or state change rejects the request (N5)."""

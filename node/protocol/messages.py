@@ -398,8 +398,6 @@ class Delegate(Struct, frozen=True):
     """See ``Submitted.searched_to``. Releases before 0.8.0 ignore it."""
     nonce: str | Unset = UNSET
     """The receiver's ``Status.nonce``, if the sender is no voter (D7)."""
-    expects_no_locks: bool | Unset = UNSET
-    """See ``Submitted.expects_no_locks``. Releases before 0.10.0 ignore it."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

@@ -240,9 +240,6 @@ def _fit(register: Register, draft: Draft, pending: Pending, batch: Batch) -> Re
     if is_outdated and (asked.request.updates or asked.request.packs):
         batch.rejected.append((pending, Reason.GC_BEGAN.sentence()))
         return None
-    if asked.expects_no_locks and register.locks:
-        batch.rejected.append((pending, "a file has just been locked: push again"))
-        return None
 
     fitting, refused = _sift(draft, asked.request, asked.judged_head)
     pending.rejections = tuple(refused)

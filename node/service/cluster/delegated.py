@@ -102,7 +102,6 @@ class DelegatedWrites:
             ),
             after=message.after,
             judged_head=message.judged_head,
-            expects_no_locks=message.expects_no_locks is True,
             list_version=message.list_version,
             searched_to=None if message.searched_to is UNSET else message.searched_to,
             tries=message.tries,

@@ -7,8 +7,8 @@ branch, in the merge of a pull request, and on a branch that the holder has push
 On the remaining refs, only the push's new commits count. So a branch can take in another one, or
 be rebased, whatever the locked files are like there.
 
-A repository without locks costs a push nothing. If this node only seems to have none because it
-lags, the coordinator rejects the push (``Submitted.expects_no_locks``).
+A node that lags may have missed a lock, so it catches up first. It skips that in a repository with
+no sign of Git LFS, where the read of the refs that precedes each push has to suffice.
 """
 
 import asyncio
@@ -64,7 +64,7 @@ class LockedFiles:
         """Judges the actor's updates. ``merged`` is the base of the pull request that they merge,
         and ``outpost`` is where they were pushed first. Raises ``NodeError``."""
         home = self._access.state.lists.home_id(repository)
-        if not (await self._register(home)).locks:
+        if not _uses_lfs(await self._register(home)):
             return {}
         moves = [
             each
@@ -233,6 +233,10 @@ class _Check:
 
     async def _differences(self, old: Oid | None, new: Oid) -> set[FileVersion]:
         return await self._quarantine.differences(old, new, self._paths.has)
+
+
+def _uses_lfs(register: Register) -> bool:
+    return bool(register.locks or register.files or register.dropped)
 
 
 def _old_tip(update: RefUpdate) -> Oid | None:

@@ -98,8 +98,6 @@ class _Push:
     object_format: ObjectFormat
     head: RefName | None = None
     """The default branch at the time when the protection rules were applied."""
-    expects_no_locks: bool = False
-    """See ``Submitted.expects_no_locks``."""
     deleted_at_version: int = 0
     """The value of ``Register.deleted_at_version`` when the pack was validated.
     A later deletion voids the validation."""
@@ -311,8 +309,6 @@ class Pushes:
             push.head = verdict.head
             refusals |= verdict.refusals
         if push.pusher.obeys_locks:
-            register = (await self._replicas.get(push.request.name.key)).register
-            push.expects_no_locks = bool(fitting) and not register.locks
             refusals |= await self._locks.refusals(
                 push.request.name.key,
                 push.pusher.actor,
@@ -469,7 +465,6 @@ class Pushes:
             inline_bytes=sum(len(pack.pack) + len(pack.index) for pack in quarantine.inline),
             after=push.deleted_at_version,
             judged_head=push.head,
-            expects_no_locks=push.expects_no_locks,
             searched_to=push.request.searched_to,
             root=push.request.stores,
             keeps_txn=push.request.txn is not None,

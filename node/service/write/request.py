@@ -30,7 +30,6 @@ class WriteRequest:
     inline_bytes: int = 0
     after: int | None = None
     judged_head: RefName | None = None
-    expects_no_locks: bool = False
     searched_to: int | None = None
     distinct_paths: frozenset[str] = frozenset()
     tries: int = 1

@@ -594,7 +594,6 @@ class Writes:
             inline_bytes=write.inline_bytes,
             after=write.after,
             judged_head=write.judged_head,
-            expects_no_locks=write.expects_no_locks,
             list_version=list_version,
             searched_to=write.searched_to,
             distinct_paths=write.distinct_paths,

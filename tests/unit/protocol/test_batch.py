@@ -19,7 +19,6 @@ from node.protocol.model.change import (
     Request,
 )
 from node.protocol.model.ids import NodeId, RefName, TxnId
-from node.protocol.model.lfs import Lock
 from node.protocol.model.reasons import Reason, reason_of
 from node.protocol.model.register import Register
 from tests.simulation.scenarios.values import REPOSITORY, oid, update
@@ -297,11 +296,3 @@ def test_a_copy_is_rejected_even_after_its_key_is_forgotten():
         ((_, reason),) = form(register, [keyed("late", "key-0")], keys).rejected
         assert reason_of(reason) is Reason.SEARCH_OUTDATED
     assert len(keys.keys) == KEYS_MAX
-
-
-def test_a_push_that_was_checked_without_locks_is_rejected_if_there_is_one():
-    lock = Lock("t0", "logo.psd", "ada", 0)
-    locked = replace(ACCESS_REPOSITORY, locks=ACCESS_REPOSITORY.locks.changed({lock.path: lock}))
-    unaware = Pending.of(replace(submitted("t1", branch="a"), expects_no_locks=True))
-    assert form(ACCESS_REPOSITORY, [unaware]).change.txns == ("t1",)
-    assert form(locked, [unaware, pending("t2", "b")]).change.txns == ("t2",)

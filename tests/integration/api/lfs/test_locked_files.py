@@ -7,16 +7,21 @@ from contextlib import asynccontextmanager
 import pytest
 
 from node.protocol.model.names import RepositoryName
-from node.service.write.push import Pushes
-from tests.support.cluster.harness import git
+from node.protocol.messages import Commit, Pong, Prepare
+from node.service.write import revalidation
+from node.service.write.command import Command
 from tests.support.github import file
 from tests.support.in_process import outposts, ssh_listener
-from tests.support.in_process.outposts import Clone
-from tests.support.in_process.runtime import A
+from tests.support.in_process.git_node import git
+from tests.support.in_process.outposts import MAIN, Clone
+from tests.support.in_process.runtime import OPERATOR, A, B, C, push_to, stream
+from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
 from tests.support.pulls import WEB, team
+from tests.support.values.lfs import file_of, pointer
 from tests.support.values.ssh import need
 
+NAME = RepositoryName.parse(WEB)
 LOGO = "logo.psd"
 REFUSAL = f"ada has locked {LOGO}"
 LFS_JSON = "application/vnd.git-lfs+json"
@@ -134,19 +139,30 @@ async def test_the_api_refuses_a_change_under_any_spelling(tmp_path, capsys):
         await t.write("main", LOGO, "second", t.ada)
 
 
-async def test_a_lock_that_the_check_has_not_seen_stops_the_push(tmp_path, capsys, monkeypatch):
-    """A node that lags is in the same position."""
-    stage = Pushes._stage
-    async with studio(tmp_path, capsys) as (t, bob):
+def _only_when_asked(sender, to, message):
+    return None if to == C and isinstance(message, Prepare | Commit | Pong) else 0.001
 
-        async def lock_and_stage(*arguments):
-            await lock(t)
-            return await stage(*arguments)
 
-        monkeypatch.setattr(Pushes, "_stage", lock_and_stage)
-        await bob.commit(LOGO)
-        assert "a file has just been locked" in await bob.push(ok=False)
-        assert REFUSAL in await bob.push(ok=False)
+async def test_a_node_that_has_missed_the_first_lock_enforces_it(tmp_path, monkeypatch):
+    """A load balancer has sent the client's read of the refs to another node."""
+    monkeypatch.setattr(revalidation, "CATCH_UP_S", 30.0)
+    async with site(tmp_path, (A, B, C), suspect_after_s=60) as web:
+        ada = await web.service.access.credential((await web.account("ada")).token)
+        await web.edit({"acme": {"kind": "group", "members": {"ada": "write"}}})
+        old = await web.create(WEB, {LOGO: pointer(b"a")})
+        register = await web.cluster.read(A, NAME)
+        await web.service.files.upload(register, file_of(b"a"), stream(b"a"), by=ada)
+        new = await web.create("acme/draft", {LOGO: "second"})
+        draft = web.client("acme/draft")
+        pack = git("pack-objects", "--revs", "--stdout", cwd=draft, stdin=f"{new}\n".encode())
+        await web.cluster.read(C, NAME)
+
+        web.cluster.network.rule = _only_when_asked
+        await web.service.locks.lock(NAME, LOGO, by=ada)
+        assert not (await web.cluster[C].replica(NAME)).register.locks
+        commands = [Command(MAIN, old, new)]
+        outcome = await push_to(web.cluster[C].service, NAME, commands, pack, by=OPERATOR)
+        assert REFUSAL in dict(outcome.rejections)[MAIN]
 
 
 @pytest.mark.slow
