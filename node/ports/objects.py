@@ -114,7 +114,7 @@ class Quarantine(Protocol):
     async def pointers(self, *, are_expected: bool = True) -> Mapping[Oid, Digest]:
         """Finds the LFS pointers in the packs, and maps each pointer to its large file (L4). Call
         this method only before ``promote``. Unless pointers ``are_expected``, git searches a pack
-        of ordinary size only if a scan without git has found one."""
+        of ordinary size only if a scan without git cannot rule them out."""
         ...
 
     async def lfs_urls(self, commits: Sequence[Oid]) -> set[str]:

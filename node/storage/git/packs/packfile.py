@@ -344,11 +344,13 @@ def _verify(ref: PackRef, pack_pieces: Iterable[bytes], index_pieces: Iterable[b
 # ---------------------------------------------------------------- lookups
 
 
-def offsets_in(index: bytes, object_format: ObjectFormat) -> tuple[int, ...]:
-    """Returns the offsets of all entries from the index of a pack that is smaller than 2 GiB."""
+def offsets_in(index: bytes, object_format: ObjectFormat) -> dict[bytes, int]:
+    """Maps binary object names to their offsets. The pack must be smaller than 2 GiB."""
     (count,) = _WORD.unpack_from(index, _NAMES_AT - _WORD.size)
-    offsets_at = _NAMES_AT + count * (object_format.oid_bytes + _WORD.size)
-    return struct.unpack_from(f">{count}L", index, offsets_at)
+    size = object_format.oid_bytes
+    names = [index[at : at + size] for at in range(_NAMES_AT, _NAMES_AT + count * size, size)]
+    offsets_at = _NAMES_AT + count * (size + _WORD.size)
+    return dict(zip(names, struct.unpack_from(f">{count}L", index, offsets_at), strict=True))
 
 
 class Pack:

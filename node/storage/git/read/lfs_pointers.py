@@ -1,31 +1,19 @@
 """Finds the pointers to large files in packs (L4, L5). Blocking."""
 
-import zlib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from io import BytesIO
 from itertools import islice
-from pathlib import Path
 from typing import IO
 
 from node.ports.errors import PackRefused
-from node.protocol.messages import InlinePack
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import SIZES, file_named_by
 from node.protocol.model.object_format import ObjectFormat
-from node.storage.git.packs.packfile import EntryKind, MalformedPack, offsets_in
+from node.storage.git.packs.packfile import EntryKind, MalformedPack
 from node.storage.git.packs.scratch_repository import ScratchRepository
 from node.storage.git.receive.small_pack import SmallPack
 
 BLOBS_AT_ONCE = 10_000
-SCANNED_BYTES_MAX = 8 * 1024**2
-"""``has_whole_pointer`` takes a pack below this size. For a larger one, the cost of starting git is
-negligible."""
-
-_MORE = 0x80
-"""This bit says that an entry's header has another byte."""
-_LONG_BLOB = (_MORE >> 4) | EntryKind.BLOB
-"""The upper half of a header's first byte, for a blob of 16 bytes or more."""
-_DEFLATED_BYTES_MAX = 2 * SIZES.stop
 
 
 def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | None:
@@ -43,32 +31,6 @@ def in_tiny(pack: bytes, object_format: ObjectFormat) -> dict[Oid, Digest] | Non
             if file:
                 pointers[Oid(name.hex())] = file
     return pointers
-
-
-def has_whole_pointer(source: InlinePack | Path, object_format: ObjectFormat) -> bool:
-    """Whether a pack that git has accepted has a pointer that is not a delta. ``source`` is the
-    pack, or its path without a suffix.
-
-    This runs for ordinary pushes, so it inflates only the blobs that have a pointer's size. git
-    makes a pointer a delta only of a blob that has nearly all of its text. That is another pointer,
-    or a file that quotes this one, and only in the second case is the pointer missed.
-    """
-    if isinstance(source, InlinePack):
-        pack = source.pack
-        index = source.index
-    else:
-        pack = Path(f"{source}.pack").read_bytes()
-        index = Path(f"{source}.idx").read_bytes()
-
-    for at in offsets_in(index, object_format):
-        if pack[at] >> 4 != _LONG_BLOB or pack[at + 1] & _MORE:
-            continue
-        size = (pack[at + 1] << 4) | (pack[at] & 15)
-        if size in SIZES:
-            deflated = pack[at + 2 : at + _DEFLATED_BYTES_MAX]
-            if file_named_by(zlib.decompressobj().decompress(deflated)):
-                return True
-    return False
 
 
 def in_scratch_packs(scratch: ScratchRepository) -> dict[Oid, Digest]:

@@ -34,7 +34,7 @@ from node.storage.git.packs.scratch_repository import ScratchRepository, in_scra
 from node.storage.git.packs.stage import DiskStage
 from node.storage.git.process import READ_BYTES, Git, GitProcess
 from node.storage.git.read import lfs_pointers as pointers
-from node.storage.git.receive import pushed_files
+from node.storage.git.receive import pointer_scan, pushed_files
 from node.storage.git.receive.ancestry import containing, descends, leads_to
 from node.storage.git.receive.completion import completed
 from node.storage.git.receive.hook import run_pre_receive
@@ -353,8 +353,8 @@ class ReceivedObjects:
             found = pointers.in_tiny(source.pack, self._format)
             if found is not None:
                 return found
-        scan = partial(pointers.has_whole_pointer, source, self._format)
-        is_scanned = not are_expected and self.packs[0].size_bytes < pointers.SCANNED_BYTES_MAX
+        scan = partial(pointer_scan.may_have_pointer, source, self._format)
+        is_scanned = not are_expected and self.packs[0].size_bytes < pointer_scan.PACK_BYTES_MAX
         if is_scanned and not await self._shared.threads.run(scan):
             return {}
 
