@@ -115,7 +115,7 @@ class CheckedRanges:
         """Waits for a read of the whole file. Requests share it, and it outlasts them."""
         if key not in self._passes:
             if len(self._passes) >= PASSES_MAX + PASSES_WAITING_MAX:
-                raise Busy("too many files are waiting to be verified on this node; try again")
+                raise Busy(f"{PASSES_WAITING_MAX:,} files are waiting to be verified; try again")
             self._passes[key] = self._tasks.spawn(self._pass(key, source))
         task = self._passes[key]
 
