@@ -771,7 +771,7 @@ class GitServices:
         )
         self.bucket = BucketUpkeep(env, storage, cluster, bucket)
 
-        self.locked_files = LockedFiles(replicas, access, replication.history)
+        self.locked_files = LockedFiles(storage.store, replicas, access, replication.history)
         self.pushes = Pushes(
             env=env,
             storage=storage,
@@ -1190,6 +1190,7 @@ def _client_service(
         pulls=writing.pulls,
         outcomes=writing.outcomes,
         locks=writing.locks,
+        locked_files=git.locked_files,
         files=git.lfs,
         bucket=git.bucket,
         missing_files=MissingFiles(storage, git.contents, access),

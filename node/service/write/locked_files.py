@@ -17,13 +17,14 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import cache
 
-from node.access.rules import Right, Who, owns_lock
+from node.access.rules import Right, Who, client_of, owns_lock
 from node.ports.errors import HistorySkipped, PackRefused
-from node.ports.objects import FileVersion, Quarantine
+from node.ports.objects import EMPTY_PACK, FileVersion, ObjectStore, Quarantine
 from node.protocol.model.change import RefUpdate
-from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
+from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId, TxnId
 from node.protocol.model.lfs import Lock
 from node.protocol.model.lock_paths import folded
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.history import PAGE_MAX, HistoryReader
@@ -45,7 +46,10 @@ _TOO_MANY = f"more than {REFS_MAX} refs in one push while files are locked, push
 class LockedFiles:
     """Enforces the locks of this node's repositories."""
 
-    def __init__(self, replicas: Replicas, access: Access, history: HistoryReader) -> None:
+    def __init__(
+        self, store: ObjectStore, replicas: Replicas, access: Access, history: HistoryReader
+    ) -> None:
+        self._store = store
         self._replicas = replicas
         self._access = access
         self._history = history
@@ -75,18 +79,56 @@ class LockedFiles:
             return {}
 
         await revalidation.moved()
+        check = await self._check(repository, actor, quarantine, merged, outpost)
+        return await check.refusals(moves) if check else {}
+
+    async def merge_refusal(
+        self, register: Register, actor: str, base: RefName, head: Oid, forks: Sequence[Oid]
+    ) -> str:
+        """Predicts why the actor's merge of ``head`` into ``base`` will be refused, if it will.
+        ``forks`` are their merge bases. Raises ``NodeError``."""
+        if not register.locks:
+            return ""
+        replica = await self._replicas.get(register.repository)
+
+        async def write_out() -> None:
+            await replica.write_out_objects()
+
+        quarantine = await self._store.receive(
+            RepositoryName.parse(register.name),
+            TxnId(""),
+            EMPTY_PACK,
+            write_out=write_out,
+            object_format=register.object_format,
+            client=client_of(actor),
+        )
+        async with quarantine:
+            check = await self._check(register.repository, actor, quarantine, base, None)
+            update = RefUpdate(base, register.refs[base].oid, head)
+            lock = await check.violated_by(update, forks) if check else None
+        return self.reason(lock) if lock else ""
+
+    async def _check(
+        self,
+        repository: RepoId,
+        actor: str,
+        quarantine: Quarantine,
+        merged: RefName | None,
+        outpost: RepoId | None,
+    ) -> "_Check | None":
+        """Returns ``None`` if no other account holds a lock."""
+        home = self._access.state.lists.home_id(repository)
         locks = (await self._register(home)).locks
         holders = {lock.holder for lock in locks.values()}
         others = {each for each in holders if not self.owns(actor, each)}
         if not others:
-            return {}
+            return None
 
         register = await self._register(repository)
         ends = [await self._register(each) for each in {repository, home, outpost or home}]
         paths = await asyncio.to_thread(_LockedPaths, locks, others)
         published = await asyncio.to_thread(_published, register)
-        check = _Check(self, register, ends, paths, published, quarantine, merged)
-        return await check.refusals(moves)
+        return _Check(self, register, ends, paths, published, quarantine, merged)
 
     async def _register(self, repository: RepoId) -> Register:
         return (await self._replicas.get(repository)).register
@@ -112,7 +154,7 @@ class LockedFiles:
     def reason(self, lock: Lock) -> str:
         holder = self._access.state.present_owner(lock.holder)
         return (
-            f"{holder} has locked {lock.path}: undo your change of that file, "
+            f"{holder} has locked {lock.path}: undo the change of that file, "
             "or ask them or an admin to unlock it"
         )
 
@@ -167,7 +209,7 @@ class _Check:
         refusals = {update.ref: _TOO_MANY for update in updates[REFS_MAX:]}
         for update in updates[:REFS_MAX]:
             try:
-                lock = await self._violated_by(update)
+                lock = await self.violated_by(update)
             except PackRefused:
                 current = self._register.refs.get(update.ref)
                 if update.old == (current.oid if current else ZERO_OID):
@@ -179,12 +221,16 @@ class _Check:
                     refusals[update.ref] = self._service.reason(lock)
         return refusals
 
-    async def _violated_by(self, update: RefUpdate) -> Lock | None:
+    async def violated_by(self, update: RefUpdate, forks: Sequence[Oid] = ()) -> Lock | None:
+        """With ``forks``, the update stands for a merge, so only changes since them count."""
         old = _old_tip(update)
         if old:
             changed = await self._differences(old, update.new)
         else:
             changed = await self._new_changes(update)
+        for fork in forks:
+            if changed:
+                changed &= await self._differences(fork, update.new)
         if changed and old and self._default:
             changed -= await self._versions([self._default], [old])
 

@@ -6,8 +6,8 @@ from contextlib import asynccontextmanager
 
 import pytest
 
-from node.protocol.model.names import RepositoryName
 from node.protocol.messages import Commit, Pong, Prepare
+from node.protocol.model.names import RepositoryName
 from node.service.write import revalidation
 from node.service.write.command import Command
 from tests.support.github import file
