@@ -42,8 +42,8 @@ _KEPT_FOR_REVIEW = (
     "a rule with approvals forbids deleting it, because it could then be created at any commit"
 )
 _BEGINS_REVIEWED = (
-    "it moves only by a merge, so create it at the result of a reviewed merge into a branch that "
-    "needs the same approvals, or at the tip of such a default branch"
+    "it moves only by a merge, so create it at a commit that a reviewed merge has put on a branch "
+    "that needs the same approvals, or at the tip of such a default branch"
 )
 _RESTORING = f"{INCOMPLETE_PREFIXES[0]}restore/"
 _NOT_RESTORING = (
@@ -89,9 +89,10 @@ class Rule(NamedTuple):
 
 
 class ReviewedMerge(NamedTuple):
-    """The merge of a pull request that a rule has required. Its base still contains the result."""
+    """The merge of a pull request that a rule has required."""
 
     base: RefName
+    result: Oid
     approvals: int
     """How many approvals have counted."""
 
@@ -145,17 +146,17 @@ def refused(
     *,
     from_backup: bool = False,
     merged: RefName | None = None,
-    results: Mapping[Oid, Sequence[ReviewedMerge]] = MappingProxyType({}),
+    merges: Mapping[Oid, Sequence[ReviewedMerge]] = MappingProxyType({}),
 ) -> RefusedUpdates:
     """Checks a push against the protection rules. ``head`` is the default branch, and ``refs`` are
     the existing refs. ``from_backup`` says whether a restore has created the repository. It matters
     only if ``mentions_restore``. ``merged`` is the base of a pull request that the push merges.
-    The rules with approvals have already judged that request. ``results`` has the merges whose
-    result a commit is. It matters only for a new branch."""
+    The rules with approvals have already judged that request. ``merges`` has the merges that have
+    brought a commit into a branch which still has it. It matters only for a new branch."""
     rules = rules_of(access, repository)
     found = RefusedUpdates({}, {}, {})
     updates = list(updates)
-    applied = partial(_Rules, access, who, repository, head, refs, merged, results)
+    applied = partial(_Rules, access, who, repository, head, refs, merged, merges)
     own = applied([rule for rule in rules if not rule.owner])
     own.check(updates, found, who.refs)
     owners = [rule for rule in rules if rule.owner]
@@ -176,6 +177,15 @@ def covering(
     """Returns the rules that apply to one branch."""
     rules = rules_of(access, repository)
     return [rule for rule in rules if lookup({_pattern(rule, head, refs): "yes"})(ref)]
+
+
+def present_base(
+    access: AccessState, repository: RepoId, head: RefName, refs: Container[RefName], base: RefName
+) -> RefName:
+    """Returns the branch whose rules vouch for the earlier merges into ``base``. A base that is
+    gone, or that no longer needs pull requests, may be a former name of the default branch."""
+    rules = covering(access, repository, head, refs, base) if base in refs else []
+    return base if any(rule.protection.approvals is not None for rule in rules) else head
 
 
 def requires_pull_requests(access: AccessState, repository: RepoId) -> bool:
@@ -222,14 +232,14 @@ class _Rules:
         head: RefName,
         refs: Mapping[RefName, Ref],
         merged: RefName | None,
-        results: Mapping[Oid, Sequence[ReviewedMerge]],
+        merges: Mapping[Oid, Sequence[ReviewedMerge]],
         rules: Sequence[Rule],
     ) -> None:
         self._who = who
         self._head = head
         self._refs = refs
         self._merged = merged
-        self._results = results
+        self._merges = merges
         self._rules = rules
         self._covering = partial(covering, access, repository, head, refs)
         self._owner = OwnerId(rules[0].owner)
@@ -324,11 +334,7 @@ class _Rules:
 
     def _may_begin(self, update: RefUpdate, rule: Protection) -> bool:
         """Whether a branch may be created: as one of the repository's first, or at a commit that
-        has had at least the same review.
-
-        Of the commits that a merge brings, only its result qualifies. The others may hold changes
-        that a later commit has undone, and that the approved diff has therefore not shown.
-        """
+        has had at least the same review."""
         if not update.ref.startswith("refs/heads/"):
             return False
         if not has_branches(self._refs):
@@ -338,7 +344,7 @@ class _Rules:
             return True
         return any(
             merge.approvals >= (rule.approvals or 0) and self._is_as_strict(merge.base, rule)
-            for merge in self._results.get(update.new, ())
+            for merge in self._merges.get(update.new, ())
         )
 
     def _is_as_strict(self, branch: RefName, rule: Protection) -> bool:

@@ -20,6 +20,7 @@ from node.access.protect import (
     inherited,
     is_being_restored,
     mentions_restore,
+    present_base,
     refused,
     required_of_head,
     requires_pull_requests,
@@ -67,11 +68,11 @@ class StatusCheck(Protocol):
 
 
 class MergeCheck(Protocol):
-    async def merges_to(
-        self, home: RepoId, commits: Collection[Oid]
-    ) -> Sequence[tuple[Oid, ReviewedMerge]]:
-        """Returns the merges whose result is one of the commits. The caller must check that the
-        base still contains it. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
+    async def merges_of(
+        self, home: RepoId, commits: Collection[Oid], quarantine: Quarantine
+    ) -> Mapping[Oid, Sequence[ReviewedMerge]]:
+        """Returns the merges that have brought each commit into their base. The caller must check
+        that the base still has the result. Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
 
 
 class ProtectionVerdict(NamedTuple):
@@ -277,9 +278,9 @@ class Protector:
         found, if_rewound, contexts = await offloaded(characters, judge)
         if found and requires_pull_requests(self._access.state, name.key):
             barred = [update for update in updates if update.ref in found]
-            results = await self._merge_results(name, barred, quarantine)
-            if results:
-                judge = partial(judge, results=results)
+            merges = await self._reviewed_merges(name, barred, quarantine)
+            if merges:
+                judge = partial(judge, merges=merges)
                 found, if_rewound, contexts = await offloaded(characters, judge)
 
         doubtful = [update for update in updates if update.ref in if_rewound]
@@ -297,10 +298,10 @@ class Protector:
             found |= await self._by_statuses(name, gated, contexts)
         return ProtectionVerdict(found, grounds, head)
 
-    async def _merge_results(
+    async def _reviewed_merges(
         self, name: RepositoryName, updates: Sequence[RefUpdate], quarantine: Quarantine
     ) -> dict[Oid, list[ReviewedMerge]]:
-        """Finds the reviewed merges at whose results the updates would create branches."""
+        """Finds the reviewed merges that have brought the commits of the new branches."""
         created = [
             update.new
             for update in updates
@@ -308,15 +309,18 @@ class Protector:
         ]
         if not created:
             return {}
-        home = self._access.state.lists.home_id(name.key)
-        merges = await self._merges.merges_to(home, set(created[:REWINDS_MAX]))
-        refs = (await self._replicas.get(name.key)).applied_register.refs
-        results: dict[Oid, list[ReviewedMerge]] = {}
-        for commit, merge in merges:
-            tip = refs.get(merge.base)
-            if tip and await quarantine.descends(commit, tip.oid):
-                results.setdefault(commit, []).append(merge)
-        return results
+        access = self._access.state
+        home = access.lists.home_id(name.key)
+        found = await self._merges.merges_of(home, set(created[:REWINDS_MAX]), quarantine)
+        register = (await self._replicas.get(name.key)).applied_register
+        kept: dict[Oid, list[ReviewedMerge]] = {}
+        for commit, merges in found.items():
+            for merge in merges:
+                base = present_base(access, name.key, register.head, register.refs, merge.base)
+                tip = register.refs.get(base)
+                if tip and await quarantine.descends(merge.result, tip.oid):
+                    kept.setdefault(commit, []).append(merge._replace(base=base))
+        return kept
 
     async def _by_statuses(
         self,

@@ -1,10 +1,13 @@
-"""A writer can begin a protected branch at the result of any reviewed merge, and nowhere else."""
+"""A writer can begin a protected branch at any commit that a reviewed merge has brought."""
+
+from itertools import cycle
 
 import pytest
 
 from tests.support.github import WEB
+from tests.support.in_process import outposts
 from tests.support.in_process.runtime import A, B, C
-from tests.support.pulls import team
+from tests.support.pulls import Team, team
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
 
@@ -15,7 +18,7 @@ RELEASES = "refs/heads/release/*"
 async def begin(by, oid, status=201):
     body = {"ref": f"refs/heads/release/{oid[:8]}", "sha": oid}
     answer = await by("POST", "git/refs", body, status)
-    assert status == 201 or "the result of a reviewed merge" in answer.json["message"]
+    assert status == 201 or "that a reviewed merge has put" in answer.json["message"]
 
 
 async def protect(t, rules, of=WEB):
@@ -23,19 +26,64 @@ async def protect(t, rules, of=WEB):
 
 
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
-async def test_every_result_qualifies_but_no_commit_on_the_way(tmp_path, method):
+async def test_every_commit_that_a_merge_has_brought_qualifies(tmp_path, method):
     async with team(tmp_path, nodes=(A, B, C)) as t:
         await protect(t, {RELEASES: REVIEWED})
-        number = await t.propose("one", content="a back door\n")
-        undone = await t.tip("one")
-        await t.write("one", "one", "harmless\n")
-        first = await t.land(number, method)
-        second = await t.land(await t.propose("two"), method)
+        root = await t.tip()
+        number = await t.propose("one")
+        proposed = {await t.tip("one"), await t.write("one", "one", "2\n")}
+        await t.land(await t.propose("two"), method)
+        await t.land(number, method)
         await t.land(await t.propose("three"), method)
 
-        await begin(t.at(B, "dave"), first)
-        await begin(t.at(C, "dave"), second)
-        await begin(t.dave, undone, 422)
+        history = {each["sha"] for each in await t.dave.get("commits")}
+        assert len(history - {root}) == {"merge": 7, "squash": 3, "rebase": 4}[method]
+        for oid, node in zip(history - {root}, cycle((B, C)), strict=False):
+            await begin(t.at(node, "dave"), oid)
+        for oid in root, *(proposed - history):
+            await begin(t.dave, oid, 422)
+
+
+async def test_a_later_merge_does_not_vouch_for_what_its_base_had(tmp_path):
+    async with team(tmp_path) as t:
+        await t.land(await t.propose("one"))
+        await t.protect(skip_review=["bob"])
+        pushed = await t.write("main", "pushed", "1\n")
+        number = await t.propose("two")
+        exempt = await t.tip("two")
+        await t.merge(number)
+        await t.protect(skip_review=None)
+        await t.land(await t.propose("three"))
+
+        await protect(t, {RELEASES: REVIEWED})
+        for oid in pushed, exempt:
+            await begin(t.bob, oid, 422)
+
+
+async def test_a_promotion_vouches_for_the_commits_of_a_branch_with_less_review(tmp_path):
+    async with team(tmp_path) as t:
+        await t.branch("develop")
+        await protect(t, {RELEASES: REVIEWED, "refs/heads/develop": {"approvals": 0}})
+        result = (await t.merge(await t.propose("one", base="develop")))["sha"]
+        await begin(t.bob, result, 422)
+        await t.land(await t.open("develop"))
+        await begin(t.bob, result)
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+async def test_merges_under_a_former_name_of_the_default_branch_qualify(tmp_path, is_deleted):
+    async with team(tmp_path) as t:
+        await protect(t, {RELEASES: REVIEWED, "HEAD": REVIEWED, "refs/heads/main": None})
+        result = await t.land(await t.propose("one"))
+        await t.land(await t.propose("two"))
+        await t.branch("trunk")
+        await t.ada("PATCH", f"/api/v3/repos/{WEB}", {"default_branch": "trunk"})
+        unreviewed = await t.write("main", "later", "1\n")
+        if is_deleted:
+            await t.ada("DELETE", "git/refs/heads/main")
+
+        await begin(t.bob, result)
+        await begin(t.bob, unreviewed, 422)
 
 
 async def test_the_merge_must_have_had_as_much_review(tmp_path):
@@ -86,3 +134,19 @@ async def test_a_result_that_was_removed_from_its_base_does_not_qualify(tmp_path
         await t.protect(approvals=1)
         await protect(t, {RELEASES: REVIEWED})
         await begin(t.bob, removed, 422)
+
+
+async def test_a_release_branch_can_begin_at_an_outpost(tmp_path):
+    async with outposts.world(tmp_path) as w:
+        await w.site.edit({WEB: {"protect": {outposts.MAIN: REVIEWED, RELEASES: REVIEWED}}})
+        await w.add_outpost()
+        t = Team(w.site, w.tokens)
+        number = await t.propose("one")
+        brought = await t.tip("one")
+        await t.review(number, by=t.ada)
+        await t.merge(number)
+        await w.equal()
+
+        bob = await w.clone("bob", w.leader())
+        await bob.push(f"{brought}:refs/heads/release/1")
+        assert (await w.equal())["refs/heads/release/1"] == brought
