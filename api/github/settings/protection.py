@@ -57,6 +57,11 @@ _UNTESTED = (
     "The statuses now apply to a pull request's head. Because strict is false, a merge can land "
     "files that they have not tested"
 )
+_NEEDS_STRICT = (
+    "With required reviews, the status checks apply to a pull request's head, so a merge could "
+    "land files that they have not tested. Set strict to true. To accept such merges, set it to "
+    "false afterwards."
+)
 _WRITERS = frozenset({"read", "write"})
 
 
@@ -130,6 +135,9 @@ async def update(req: ApiRequest) -> Json:
     adds = adds_approvals(structs.asdict(before), fields)
     if checks and checks.strict is None:
         fields["strict"] = adds or (before.strict and before.approvals is not None)
+    # GitHub requires the field, and Terraform's default is false, so only a change is a choice.
+    if adds and not (fields["strict"] or before.strict):
+        raise fixed.invalid(_NEEDS_STRICT)
     await records.edit(req, {"protect": {_ref(req): fields}})
     if asked.required_pull_request_reviews is None and before.approvals is not None:
         req.headers[NOTES_HEADER] = _APPROVALS_KEPT

@@ -243,6 +243,10 @@ def test_opentofu_can_create_update_and_destroy_resources(nodes, receiver, tmp_p
     assert kind == "application/x-www-form-urlencoded"
     assert json.loads(parse_qs(body)["payload"][0])["ref"] == "refs/heads/main"
 
+    # The provider's default for strict is no choice to let untested files land.
+    assert "Set strict to true" in tofu("apply", "-auto-approve", code=1, reviews=True)
+    assert rule_of(records()) == rule_of(first)
+
     (outsider,) = (node for node in range(1, 5) if not nodes.folder_of(node, "acme/web").exists())
     second = apply(changed=True)
     assert second["acme/web"]["about"] == "The shop"

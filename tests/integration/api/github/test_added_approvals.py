@@ -96,13 +96,14 @@ async def test_githubs_api(t):
     await t.ada("PATCH", f"{PROTECTION}/required_pull_request_reviews", reviews)
     assert (await rule_of(t)).strict
 
-    async def put(**checks):
+    async def put(status=200, **checks):
         whole = {
             "required_status_checks": {"contexts": ["ci"], **checks},
             "required_pull_request_reviews": reviews,
         }
-        answer = await t.ada("PUT", PROTECTION, whole)
-        assert answer.json["required_status_checks"]["strict"] == (await rule_of(t)).strict
+        answer = await t.ada("PUT", PROTECTION, whole, status)
+        if status == 200:
+            assert answer.json["required_status_checks"]["strict"] == (await rule_of(t)).strict
         return answer
 
     await require_status(t)
@@ -111,6 +112,14 @@ async def test_githubs_api(t):
         assert (await rule_of(t)).strict
 
     await require_status(t)
+    assert "Set strict to true" in (await put(422, strict=False)).json["message"]
+    assert (await rule_of(t)).approvals is None
+    await put(strict=True)
+    await put(strict=False)
+    assert not (await rule_of(t)).strict
+
+    await require_status(t)
+    await t.protect(strict=True)
     assert "not tested" in (await put(strict=False)).headers["x-gitquorum-notes"]
     assert not (await rule_of(t)).strict
 
