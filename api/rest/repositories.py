@@ -31,6 +31,7 @@ from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right, Who, right_of
+from node.access.shown_refs import ShownRefs
 from node.answers.history import HistoryAnswer
 from node.answers.repositories import (
     Listed,
@@ -173,6 +174,8 @@ class RepositoryRoutes:
                 lfs_file_bytes_max=self._config.lfs_file_bytes_max,
             ),
         )
+        if withheld := ShownRefs(self._service.access.state, register).withheld():
+            shown["withheld"] = {ref: register.refs[ref].oid for ref in withheld}
         return answer(shown, headers=read_headers(register, fresh.consistency))
 
     async def refs(

@@ -32,7 +32,11 @@ class ShownRefs:
         return ref in self.register.refs and not self._is_withheld(RefName(str(ref)))
 
     def withheld(self) -> list[RefName]:
-        """A repository may have 100,000 refs, so a single expression preselects them."""
+        return list(filter(self._is_withheld, self.namesakes()))
+
+    def namesakes(self) -> list[RefName]:
+        """Returns the refs that are withheld, or will be once their branch moves.
+        A repository may have 100,000 refs, so a single expression preselects them."""
         beginnings = {
             literal[len(_BRANCHES) :]
             for literal in (pattern.partition("*")[0] for pattern in self._patterns)
@@ -43,7 +47,7 @@ class ShownRefs:
         prefixes = "|".join(HIDING_PREFIXES)
         names = "|".join(map(re.escape, sorted(beginnings)))
         could_hide = re.compile(f"(?!{_BRANCHES})(?:{prefixes})(?:{names})").match
-        return list(filter(self._is_withheld, filter(could_hide, self.register.refs)))
+        return list(filter(self._branches_of, filter(could_hide, self.register.refs)))
 
     def for_listing(self) -> Register:
         """Returns the register without the withheld refs. It does not match what is stored."""
@@ -54,12 +58,14 @@ class ShownRefs:
 
     def _is_withheld(self, ref: RefName) -> bool:
         refs = self.register.refs
-        for branch in branches_hidden_by(ref):
-            if branch in refs and self._is_reserved(branch):
-                value = refs[ref]
-                if (value.peeled or value.oid) != refs[branch].oid:
-                    return True
-        return False
+        value = refs[ref]
+        return any(refs[each].oid != (value.peeled or value.oid) for each in self._branches_of(ref))
+
+    def _branches_of(self, ref: RefName) -> list[RefName]:
+        """Returns the protected branches that the ref would hide."""
+        refs = self.register.refs
+        hidden = branches_hidden_by(ref)
+        return [each for each in hidden if each in refs and self._is_reserved(each)]
 
     @cached_property
     def _patterns(self) -> list[str]:

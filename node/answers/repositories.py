@@ -90,6 +90,13 @@ class Repository(TypedDict):
         Annotated[bool, "False if the first push is still to decide the object format."]
     ]
     limits: NotRequired[PushLimits]
+    withheld: NotRequired[
+        Annotated[
+            dict[str, str],
+            "The refs that fetches leave out because they would hide a protected branch, each "
+            "with its object ID. Absent if there are none.",
+        ]
+    ]
 
 
 @example({"name": "refs/tags/v1", "oid": SHA1, "peeled": SHA1})

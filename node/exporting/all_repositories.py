@@ -199,6 +199,7 @@ def _save(
     bare.follow_format(copy, stored)
     if not new:
         bare.fetch(source, copy)
+    bare.fetch_withheld(source, copy, stored, reporter)
     bare.follow(copy, url, stored)
 
     downloads = Downloads(url, repository, headers, copy, reporter)

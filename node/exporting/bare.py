@@ -11,11 +11,16 @@ from pathlib import Path
 from node.answers.repositories import Repository
 from node.client import proxy, trust
 from node.client.errors import CommandError
+from node.client.progress import Reporter
 from node.client.repositories import clone_url, format_in, path_of
 from node.client.rest import get
 from node.client.sending.local import LocalGitFailed, LocalRepository
+from node.common.text.wording import counted
 from node.importing import Remote
 from node.protocol.model.names import BadRepositoryName, RepositoryName
+
+WITHHELD = "refs/withheld/"
+_REFS_AT_ONCE = 100
 
 
 def remote_of(
@@ -33,6 +38,22 @@ def clone(source: Remote, target: Path) -> None:
 
 def fetch(source: Remote, copy: LocalRepository) -> None:
     source.fetch(copy.path, ["+refs/*:refs/*"])
+
+
+def fetch_withheld(
+    source: Remote, copy: LocalRepository, repository: Repository, reporter: Reporter
+) -> None:
+    """Saves the refs that a fetch leaves out, under names that hide no branch.
+    The next ``fetch`` prunes them, so this must follow each one."""
+    withheld = repository.get("withheld", {})
+    refspecs = [f"+{oid}:{WITHHELD}{ref.removeprefix('refs/')}" for ref, oid in withheld.items()]
+    for start in range(0, len(refspecs), _REFS_AT_ONCE):
+        source.fetch(copy.path, refspecs[start : start + _REFS_AT_ONCE])
+    if withheld:
+        reporter.warning(
+            f"{repository['repo_id']} has {counted(len(withheld), 'ref')} that would hide a "
+            f"protected branch; the mirror keeps such refs below {WITHHELD}"
+        )
 
 
 def follow(copy: LocalRepository, url: str, repository: Repository) -> None:

@@ -49,6 +49,7 @@ def export_repository(
     stored = get(url, path_of(repository), local=local).require(
         f"{target} may lack large files", Repository
     )
+    bare.fetch_withheld(source, copy, stored, reporter)
     bare.follow(copy, url, stored)
 
     downloads = Downloads(url, repository, headers, copy, reporter)

@@ -1,7 +1,10 @@
 """``gitquorum repo protect``: the protection rules of a repository, or of all repositories of an
 owner."""
 
+from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
+from itertools import islice
 from shlex import quote
 from typing import Annotated
 
@@ -16,12 +19,11 @@ from node.access.rule_patches import adds_approvals, completed
 from node.access.short_names import branches_hidden_by
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
-from node.answers.repositories import RefPage, Repository
+from node.answers.repositories import Repository
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record, repository_key
-from node.client.repositories import path_of, repository_name
+from node.client.repositories import each_listed, path_of, repository_name
 from node.client.rest import NodeSilent, get
-from node.client.sending.pieces import REFS_PAGE, all_pages
 from node.command.access.approvals import (
     NO_APPROVALS,
     Approvals,
@@ -49,6 +51,7 @@ _DEFAULT = ShownRule(push=["write"], force=["admin"])
 _ADD_HINT = "to extend a list instead of replacing it, use --add"
 _NO_STATUSES = dict.fromkeys(("statuses", "bypass", "terraform", "reporters"))
 _WITHHELD_NAMED = 5
+_CHECKED_MAX = 200
 
 
 def protect(
@@ -268,8 +271,7 @@ def _change(
     elif rule is None and refs not in own:
         output.warning(f"there was no rule for {refs}; see: {see}")
     _warn_of_overlaps(url, name, key, refs, own, output)
-    is_new = rule is not None and refs not in found.get("protect", {})
-    if "/" in key and is_new and "write" not in (rule or {}).get("force", ()):
+    if rule is not None:
         _warn_of_withheld_refs(url, name, refs, output)
     kind = "repo_id" if "/" in key else "owner"
     output.result({kind: key, "protect": {refs: rule}, **done})
@@ -332,23 +334,34 @@ def _warn_of_overlaps(
 
 def _warn_of_withheld_refs(url: str, name: str, refs: str, output: Output) -> None:
     """It never fails, because the change has succeeded."""
-    path = f"{path_of(repository_name(name))}/refs?limit={REFS_PAGE}"
-    try:
-        pages = list(all_pages(url, path, "cursor", name, RefPage))
-    except (NodeSilent, CommandError):
+    with suppress(NodeSilent, CommandError):
+        for repository in _covered(url, name, output):
+            shown = get(url, path_of(repository_name(repository))).body_as(Repository)
+            covers = lookup({shown.get("head", "") if refs == "HEAD" else refs: "yes"})
+            withheld = [
+                ref
+                for ref in shown.get("withheld", ())
+                if any(map(covers, branches_hidden_by(ref)))
+            ]
+            if withheld:
+                more = " and others" if len(withheld) > _WITHHELD_NAMED else ""
+                output.warning(
+                    f"fetches of {repository} leave out a ref that would hide a protected branch, "
+                    f"so rename or delete {', '.join(withheld[:_WITHHELD_NAMED])}{more}"
+                )
+
+
+def _covered(url: str, name: str, output: Output) -> Iterator[str]:
+    """Yields the repository with this name, or the first repositories of this owner."""
+    if "/" in name:
+        yield name
         return
-    tips = {each["name"]: each["peeled"] or each["oid"] for page in pages for each in page["refs"]}
-    covers = lookup({pages[0]["head"] if refs == "HEAD" else refs: "yes"})
-    withheld = [
-        ref
-        for ref, tip in tips.items()
-        if any(covers(each) and tips.get(each, tip) != tip for each in branches_hidden_by(ref))
-    ]
-    if withheld:
-        more = " and others" if len(withheld) > _WITHHELD_NAMED else ""
+    listed = each_listed(url, name.lower())
+    yield from (each["repo_id"] for each in islice(listed, _CHECKED_MAX))
+    if next(listed, None):
         output.warning(
-            "fetches leave out a ref that would hide a protected branch, so rename or delete "
-            f"{', '.join(withheld[:_WITHHELD_NAMED])}{more}"
+            f"only the first {_CHECKED_MAX} repositories of {name} were checked for tags that have "
+            "the name of a protected branch; fetches leave such tags out"
         )
 
 

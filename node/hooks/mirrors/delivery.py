@@ -21,6 +21,8 @@ from node.access import hook_rights
 from node.access.hooks import Hook, short_name
 from node.access.mirrors import arming, url_for
 from node.access.rules import Ruling
+from node.access.short_names import branches_hidden_by
+from node.access.shown_refs import ShownRefs
 from node.catalog.restoration import awaits_takeover, held_back
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all, offloaded
@@ -283,11 +285,20 @@ class MirrorDelivery:
         is_first = is_new or span.relabeled or not any(map(history.is_sent, theirs))
 
         def is_unsent(ref: str) -> bool:
-            return is_first or ref in progress.unsent
+            if is_first or ref in progress.unsent:
+                return True
+            # A rule that is gone may have kept a tag with a branch's name from being sent.
+            return ref not in theirs and any(map(is_branch, branches_hidden_by(ref)))
 
-        planning = partial(
-            plan_of, register.refs, theirs, history.is_sent, span, permits, is_unsent
-        )
+        def is_branch(ref: RefName) -> bool:
+            return ref in register.refs or ref in span.before
+
+        shown = ShownRefs(self._access.state, register)
+
+        def planning() -> Plan:
+            hiding = shown.namesakes()
+            return plan_of(register.refs, theirs, history.is_sent, span, permits, is_unsent, hiding)
+
         plan = await offloaded(register.refs, planning)
         await self._find_fast_forwards(register, plan)
         return Update(

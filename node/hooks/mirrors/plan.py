@@ -57,10 +57,13 @@ def plan_of(
     span: Span,
     permits: Permits,
     is_unsent: Selection,
+    hiding: Collection[RefName] = (),
 ) -> Plan:
-    """``is_unsent`` selects the refs that the target may never have had, as in a first copy."""
+    """``is_unsent`` selects the refs that the target may never have had, as in a first copy.
+    The refs in ``hiding`` would hide a protected branch. They are not sent. Nor are they deleted at
+    the target, because a mirror in the other direction would then delete them here."""
     plan = Plan()
-    for ref in sorted({*filter(is_sent, ours), *span.before}):
+    for ref in sorted({*filter(is_sent, ours), *span.before}.difference(hiding)):
         found = ours.get(RefName(ref))
         write = RefWrite(ref, theirs.get(ref, ZERO_OID), found.oid if found else ZERO_OID)
         is_due = is_unsent(ref) or ref in span.before

@@ -287,3 +287,20 @@ async def test_a_push_mirror_gets_the_branches_but_not_the_requests(tmp_path, ca
             await replica.write_out()
             assert "refs/heads/topic" in replica.register.refs
             assert has_requests(each.cluster[A].store.path(WEB), replica.register) is expected
+
+
+async def test_a_tag_that_would_hide_a_protected_branch_is_not_sent(tmp_path, capsys, monkeypatch):
+    async with pair(tmp_path, capsys, monkeypatch) as both:
+        here = both.here
+        await here.commit("acme/web", {"one": "1"})
+        await here.commit("acme/web", {"two": "2"}, branch="stable")
+        git("tag", "stable", "refs/heads/stable", cwd=here.client("acme/web"))
+        await here.push("acme/web")
+        await here.edit({"acme/web": {"protect": {"refs/heads/stable": {"push": ["admin"]}}}})
+
+        assert "copy is current" in (await both.add()).out
+        assert set((await register(both.there)).refs) == {"refs/heads/main", "refs/heads/stable"}
+
+        await here.edit({"acme/web": {"protect": None}})
+        await here.commit("acme/web", {"three": "3"})
+        await both.assert_equal()

@@ -119,6 +119,31 @@ async def test_refs_that_are_older_than_the_rule_are_withheld(tmp_path, capsys, 
         assert "refs/tags/origin/release/1" in await stock("ls-remote", remote)
 
 
+async def test_an_owners_rule_warns_and_an_export_keeps_a_withheld_tag(tmp_path, capsys):
+    async with team(tmp_path) as t, terminal(t.site, capsys) as shell:
+        await t.site.edit({"acme": {"kind": "group"}})
+        await t.branch("release/1")
+        await t.branch("mine")
+        unreviewed = await t.write("mine", "text", "unreviewed\n")
+        tag = {"tag": "release/1", "message": "One", "object": unreviewed, "type": "commit"}
+        annotated = (await t.bob("POST", "git/tags", tag, 201)).json["sha"]
+        await create(t.bob, "refs/tags/release/1", annotated)
+        await t.bob("DELETE", "git/refs/heads/mine")
+
+        said = (await shell.run("repo protect acme 'release/*' --approvals 1")).err
+        assert f"fetches of {WEB} leave out" in said
+        assert "refs/tags/release/1" in said
+
+        copies = {WEB: tmp_path / "one", "--all": tmp_path / "all" / f"{WEB}.git"}
+        for _ in range(2):
+            for what, folder in (WEB, "one"), ("--all", "all"):
+                exported = await shell.run(f"repo export {what} {tmp_path / folder}")
+                assert "refs/withheld/" in exported.err
+                parse = ("-C", copies[what], "rev-parse")
+                assert git(*parse, "refs/withheld/tags/release/1").strip() == annotated
+                assert git(*parse, "release/1").strip() == await t.tip()
+
+
 async def test_a_withheld_tag_is_neither_listed_nor_archived_over_ssh(tmp_path):
     async with ssh_site(tmp_path) as here:
         await here.site.commit("ada/web", {"mine": "1"}, branch="topic", onto=here.tip)
