@@ -1,10 +1,10 @@
 """A property test of the rule that nothing reaches a protected branch without a second person.
 
-    model.py     what the manual promises     commits.py   what stock git makes of the commits
-    scenario.py  requests, and their checks   steps.py     what people do
-    run.py       the steps of one seed        bugs.py      the planted bugs
-    forms.py     what only the browser writes
+    oracle.py    the promise itself             model.py     the rule in the manual
+    scenario.py  requests, and their checks     steps/       what people do
+    run.py       the steps of one seed          commits.py   what stock git makes of the commits
+    forms.py     what only the browser writes   bugs.py      the planted bugs
 
-The model and its git share no code with the product. One node runs in this process, with real
-workers, and the test reaches it through smart HTTP and GitHub's API.
+The oracle, the model and their git share no code with the product. One node runs in this process,
+with real workers, and the test reaches it through smart HTTP and GitHub's API.
 """

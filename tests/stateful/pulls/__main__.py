@@ -16,8 +16,8 @@ import structlog
 from node.service.access import authorizer
 from tests.simulation.planted.planting import replaced
 from tests.stateful.pulls.bugs import BUGS
+from tests.stateful.pulls.oracle import Violation
 from tests.stateful.pulls.run import SITUATIONS, run
-from tests.stateful.pulls.scenario import Violation
 from tests.stateful.pulls.steps import WEIGHTS
 
 SEEDS_PER_BUG = 10

@@ -4,8 +4,10 @@ from msgspec.structs import replace
 
 from api.web.pull_commits import WorkerCommits
 from node.access import protect
+from node.access.shown_refs import ShownRefs
 from node.pulls import people, requirements
-from node.service.pulls import merging, reads, requests, writes
+from node.service.pulls import merging, pushers, reads, requests, reviews, writes
+from node.service.pulls.makers import CredentialMakers
 from tests.simulation.planted.planting import Mutation, Patch, replaced, rewritten
 
 
@@ -30,6 +32,14 @@ def _lands_the_head(land):
         return replace(landing, commit=head) if is_rebase else landing
 
     return wrong
+
+
+async def _finds_no_maker(*_):
+    return people.Makers((), is_complete=True)
+
+
+async def _keeps_the_review(_self, _caller, _attempt, _pull, review):
+    return review
 
 
 _BUGS = (
@@ -72,7 +82,10 @@ _BUGS = (
         rewritten(
             reads.PullReader,
             "with_pushers",
-            ("joined(pull.pushers, found.pushers)", "pull.pushers"),
+            (
+                "joined(pull.pushers, await self.with_makers(register, found.pushers))",
+                "pull.pushers",
+            ),
         ),
     ),
     _bug(
@@ -148,6 +161,86 @@ _BUGS = (
         "merge",
         "Every method gives the same files.",
         Patch(WorkerCommits, "land", _lands_the_head),
+    ),
+    _bug(
+        "unlisted-path",
+        "move_a_file",
+        "A landing changes only paths that the approved diff has listed.",
+        rewritten(requirements, "_flaw", ("if seen in case.assessment.displaced:", "if False:")),
+    ),
+    _bug(
+        "unread-commits",
+        "add_and_remove",
+        "Later commits bring nothing unread into the history.",
+        rewritten(requirements, "_flaw", ("seen in case.assessment.outgrown", "False")),
+    ),
+    _bug(
+        "unread-commits-end-squash",
+        "add_and_remove",
+        "A push that leaves the result alone keeps the approval for a squash.",
+        rewritten(requirements, "_flaw", (" and not case.is_squash", "")),
+    ),
+    _bug(
+        "new-base-widens-approval",
+        "change_the_base_of_a_reader",
+        "An approval of a commit does not cover what a new base has added.",
+        replaced(reviews.Reviews, "_as_seen", _keeps_the_review),
+    ),
+    _bug(
+        "moved-base-widens-approval",
+        "move_the_base_of_a_reader",
+        "An approval of a commit does not cover what a move of the base has added.",
+        rewritten(reviews.Reviews, "_as_seen", ('replace(review, fork="")', "review")),
+    ),
+    _bug(
+        "token-maker-approves",
+        "push_with_a_token",
+        "A push with a token of the repository is a push by its maker.",
+        replaced(CredentialMakers, "of", _finds_no_maker),
+    ),
+    _bug(
+        "revoked-token-has-no-maker",
+        "push_with_a_token",
+        "The maker of a token stays known when the token is revoked or replaced.",
+        rewritten(
+            CredentialMakers,
+            "of",
+            ("joined(earlier, present_authors) or [_UNKNOWN]", "present_authors"),
+        ),
+    ),
+    _bug(
+        "limited-token-approves",
+        "approve_with_a_limited_token",
+        "A token gives a verdict only if it could move the base.",
+        replaced(people, "limit_on", lambda *_: ""),
+    ),
+    _bug(
+        "no-withdrawal",
+        "dismiss",
+        "A reviewer can withdraw a verdict.",
+        rewritten(
+            reviews.Reviews,
+            "_require_dismisser",
+            ("if not self._is_by(attempt, review):", "if True:"),
+        ),
+    ),
+    _bug(
+        "merger-is-pusher",
+        "promote",
+        "Merging approved work into a protected branch is no push.",
+        rewritten(pushers.Pushers, "since", (" if each.merged not in reviewed", "")),
+    ),
+    _bug(
+        "tag-hides-branch",
+        "tag_before_the_rule",
+        "A tag that is older than the rule does not take the branch's name.",
+        replaced(ShownRefs, "_is_withheld", lambda *_: False),
+    ),
+    _bug(
+        "branch-only-at-tip",
+        "start_develop_again",
+        "A protected branch can start at the result of any reviewed merge.",
+        rewritten(protect._Rules, "_may_begin", ("self._results.get(update.new, ())", "()")),
     ),
     _bug(
         "form-writes-twice",

@@ -12,7 +12,7 @@ from node.pulls.errors import AlreadyWritten, PullAbsent
 from node.service.pulls.writes import Caller
 from node.service.read.reads import Consistency
 from tests.stateful.pulls.model import Person, Request
-from tests.stateful.pulls.scenario import require
+from tests.stateful.pulls.oracle import require
 from tests.support.github import WEB
 
 SHARE = 0.25

@@ -10,6 +10,7 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 MAIN = "main"
+DEVELOP = "develop"
 GROUP = "leads"
 
 
@@ -31,11 +32,36 @@ class Person:
         matches = {"write": self.may_write, "admin": self.role == "admin", GROUP: self.is_lead}
         return any(matches[name] for name in names)
 
+    @property
+    def answerable(self):
+        """Who answers for this client's pushes."""
+        return self
+
+    @property
+    def suspects(self):
+        """Who may be held to answer for them."""
+        return {self}
+
+
+@dataclass(eq=False, kw_only=True)
+class Token(Person):
+    """A token of the repository. It acts like a writer, but neither opens nor approves."""
+
+    maker: Person
+    namesakes: set
+    """The makers of all tokens that have had this name, or will have it."""
+
+    @property
+    def answerable(self):
+        return self.maker
+
+    @property
+    def suspects(self):
+        return self.namesakes
+
 
 @dataclass
 class Rule:
-    """The rule of ``main``. Other branches have none."""
-
     approvals: int = 1
     approvers: tuple = ("write",)
     push: tuple = ("write",)
@@ -47,9 +73,22 @@ class Rule:
 class Move(NamedTuple):
     old: str | None
     new: str | None
-    by: Person
+    client: Person
     updated: "Request | None" = None
     """The request whose branch the server has updated with this move."""
+    is_reviewed: bool = False
+    """Whether this is the merge of an approved request into a protected branch."""
+
+    @property
+    def by(self):
+        return self.client.answerable
+
+
+class Moment(NamedTuple):
+    """How often a request had got another base, and how often that base had moved."""
+
+    base_changes: int
+    base_moves: int
 
 
 @dataclass
@@ -59,8 +98,16 @@ class Review:
     approves: bool
     base: str
     fork: str
-    head: str
+    reading: object
+    """What the reviewer was shown. The model uses only its head."""
+    at: Moment
+    is_doubtful: bool = False
+    """Whether the server may take it for the approval of an earlier diff."""
     is_dismissed: bool = False
+
+    @property
+    def head(self):
+        return self.reading.head
 
 
 @dataclass(eq=False)
@@ -71,11 +118,17 @@ class Request:
     base: str
     opened_after: int
     """How often the branch had moved when the request was opened."""
+    opened_at: Moment
     state: str = "open"
     is_draft: bool = False
     reviews: list = field(default_factory=list)
     contributors: set = field(default_factory=set)
     """Who has brought commits in before the request was opened, or with a change of its base."""
+    suspects: set = field(default_factory=set)
+    """The clients that have possibly done so."""
+    added_by_base: dict = field(default_factory=lambda: defaultdict(set))
+    """The commits that each person has added by changing the base."""
+    base_changes: int = 0
     updaters: set = field(default_factory=set)
     proposed_base: str | None = None
     """The base that the author has chosen or confirmed, unless it has changed since."""
@@ -84,6 +137,11 @@ class Request:
     def verdicts(self):
         latest = {review.by: review for review in self.reviews}
         return [review for review in latest.values() if not review.is_dismissed]
+
+    def approvals_of(self, head, by):
+        return [
+            each for each in self.reviews if each.approves and (each.by, each.head) == (by, head)
+        ]
 
 
 class Judgment(NamedTuple):
@@ -98,13 +156,16 @@ class Model:
     def __init__(self, git, people, root):
         self.git = git
         self.people = people
-        self.rule = Rule()
+        self.rules = {MAIN: Rule()}
+        """The rule of each protected branch."""
         self.tips = {MAIN: root}
         self.moves = defaultdict(list)
         self.requests = []
+        self.originals = {}
+        """The tip from which each clean rebase, squash or update was made."""
 
-    def move(self, branch, new, by, updated=None):
-        self.moves[branch].append(Move(self.tips.pop(branch, None), new, by, updated))
+    def move(self, branch, new, by, updated=None, *, is_reviewed=False):
+        self.moves[branch].append(Move(self.tips.pop(branch, None), new, by, updated, is_reviewed))
         if new:
             self.tips[branch] = new
         if updated:
@@ -112,16 +173,17 @@ class Model:
 
     def may_push(self, person, branch, new):
         """Whether this person may move a branch in any way other than by merging a request."""
-        if not person.may_write or branch != MAIN:
+        rule = self.rules.get(branch)
+        if not person.may_write or rule is None:
             return person.may_write
-        if not (new and person.is_among(self.rule.push) and person.is_among(self.rule.skip_review)):
+        if not (new and person.is_among(rule.push) and person.is_among(rule.skip_review)):
             return False
-        if self.git.contains(new, self.tips[MAIN]):
+        if self.git.contains(new, self.tips[branch]):
             return True
-        return person.role == "admin" and not self._is_strict(person)
+        return person.role == "admin" and not _is_strict(rule, person)
 
     def may_merge_into(self, person, base):
-        return person.may_write and (base != MAIN or person.is_among(self.rule.push))
+        return person.may_write and person.is_among(self.rules.get(base, Rule()).push)
 
     def may_propose(self, head, base):
         if head not in self.tips or base not in self.tips:
@@ -134,8 +196,12 @@ class Model:
         return [each for each in self.requests if each.state == "open"]
 
     def open(self, number, author, head, base):
-        request = Request(number, author, head, base, len(self.moves[head]), proposed_base=base)
+        now = Moment(0, len(self.moves[base]))
+        request = Request(
+            number, author, head, base, len(self.moves[head]), now, proposed_base=base
+        )
         request.contributors = self._pushers_since_base(request)
+        self.note_earlier_pushes(request)
         self.requests.append(request)
         return request
 
@@ -155,11 +221,15 @@ class Model:
         former = self.tips.get(self.base_of(request))
         head = self.tips[request.head]
         proposed = self.git.between(former, head) if former else []
-        if set(self.git.between(self.tips[base], head)) - set(proposed):
-            request.contributors.add(by)
+        added = set(self.git.between(self.tips[base], head)) - set(proposed)
+        if added:
+            request.contributors.add(by.answerable)
+            request.added_by_base[by.answerable] |= added
+            request.suspects.add(by)
         self.note_write(request)
         self._set_base(request, base)
         request.contributors |= self._pushers_since_base(request)
+        self.note_earlier_pushes(request)
         self.confirm_base(request, by)
 
     def confirm_base(self, request, by):
@@ -169,10 +239,34 @@ class Model:
     def _set_base(self, request, base):
         if base != request.base:
             request.base = base
+            request.base_changes += 1
             request.proposed_base = None
-            request.contributors |= request.updaters
+            for updater in request.updaters:
+                request.contributors.add(updater.answerable)
+                request.suspects.add(updater)
 
-    def judge(self, request, merger):
+    def note_review(self, request, identifier, by, reading, *, approves, names_commit):
+        """The server cannot know when a commit was read. It may doubt an approval that names one
+        if the diff may have changed since the opening, or since the same approval was given."""
+        base = request.base
+        head = reading.head
+        now = Moment(request.base_changes, len(self.moves[base]))
+        since = max((each.at for each in request.approvals_of(head, by)), default=request.opened_at)
+        is_doubtful = names_commit and (
+            since.base_changes != now.base_changes
+            or self._has_had_another_fork(request, head, since.base_moves)
+        )
+        fork = self.git.merge_bases(self.tips[base], head)[0]
+        request.reviews.append(
+            Review(identifier, by, approves, base, fork, reading, now, is_doubtful)
+        )
+
+    def _has_had_another_fork(self, request, head, base_moves):
+        later = self.moves[request.base][base_moves:]
+        tips = {self.tips[request.base], *(move.old for move in later if move.old)}
+        return len({self.git.merge_bases(tip, head)[0] for tip in tips}) > 1
+
+    def judge(self, request, merger, method="squash"):
         base = self.base_of(request)
         if obstacle := self._obstacle(request, base):
             return Judgment({obstacle}, {obstacle}, (obstacle,))
@@ -183,16 +277,18 @@ class Model:
             unmet.add("draft")
         if not all(review.approves for review in standing):
             unmet.add("veto")
-        if base != MAIN:
+        rule = self.rules.get(base)
+        if rule is None:
             return Judgment(unmet, unmet, tuple(unmet))
         head = self.tips[request.head]
-        if self._is_strict(merger) and not self.git.contains(head, self.tips[base]):
+        if _is_strict(rule, merger) and not self.git.contains(head, self.tips[base]):
             unmet.add("behind")
 
-        flaws = [(each, self._flaw(request, each)) for each in standing if each.approves]
-        valid = [review for review, flaw in flaws if not flaw]
-        certain = [each for each in valid if not self._has_moved(request, each.by)]
-        wanted = 0 if merger.is_among(self.rule.skip_review) else self.rule.approvals
+        flaws = {each.id: self._flaw(request, each) for each in standing if each.approves}
+        valid = [each for each in standing if each.approves and not flaws[each.id]]
+        doubts = [self._doubt(request, each, method) for each in valid]
+        certain = [each for each, doubt in zip(valid, doubts, strict=True) if not doubt]
+        wanted = 0 if merger.is_among(rule.skip_review) else rule.approvals
         lacks_the_author = request.proposed_base != base and merger is not request.author
         situations = list(unmet)
         if wanted == 1 and lacks_the_author:
@@ -203,19 +299,24 @@ class Model:
         possibly = unmet | ({"approvals"} if len(certain) < wanted else set())
 
         if len(valid) < wanted:
-            situations += [flaw for _, flaw in flaws if flaw]
-        elif len(valid) < self.rule.approvals:
+            situations += filter(None, flaws.values())
+        elif len(certain) < wanted:
+            situations += [] if unmet else filter(None, doubts)
+        elif len(valid) < rule.approvals:
             situations.append("exempt")
         elif any(review.head != head for review in certain):
             situations.append("approval of an earlier head")
         return Judgment(surely, possibly, tuple(situations))
 
+    def rule_for(self, request):
+        return self.rules.get(self.base_of(request), Rule())
+
     def second_people(self, request):
         """Returns whose approval would surely count."""
         barred = {request.author, *request.contributors}
         able = (each for each in self.people if each.may_write and each not in barred)
-        listed = (each for each in able if each.is_among(self.rule.approvers))
-        return [each for each in listed if not self._has_moved(request, each)]
+        listed = (each for each in able if each.is_among(self.rule_for(request).approvers))
+        return [each for each in listed if not self._is_suspect(request, each)]
 
     def _obstacle(self, request, base):
         if request.state != "open":
@@ -228,33 +329,66 @@ class Model:
             return "conflict"
         return None
 
-    def _is_strict(self, person):
-        return self.rule.strict and not person.is_among(self.rule.bypass)
-
     def _flaw(self, request, approval):
-        """Returns why an approval of a request into ``main`` must not count."""
+        """Returns why an approval of a request into a protected branch must not count."""
         person = approval.by
+        name = self.base_of(request)
+        updaters = {each.answerable for each in request.updaters}
         if not person.may_write:
             return "approver without the right"
-        if not person.is_among(self.rule.approvers):
+        if not person.is_among(self.rules[name].approvers):
             return "approver outside the group"
-        if person in request.contributors or (request.base != MAIN and person in request.updaters):
+        if person in request.contributors or (request.base != name and person in updaters):
             return "approver has contributed"
         if self._needed_pushes_by(request, person):
             return "approver has pushed"
-        if approval.base != MAIN:
+        if approval.base != name:
             return "approval for another base"
-        base = self.tips[MAIN]
+
+        git = self.git
+        base = self.tips[name]
         head = self.tips[request.head]
-        if self.git.applied(approval.fork, approval.head, base) == self.git.merged(base, head):
-            return None
-        return "other result of the same head" if approval.head == head else "other result"
+        tree = git.merged(base, head)
+        if git.applied(approval.fork, approval.head, base) != tree:
+            return "other result of the same head" if approval.head == head else "other result"
+        if git.change([base], tree).paths - git.change([approval.fork], approval.head).paths:
+            return "unlisted path"
+        return None
+
+    def _doubt(self, request, approval, method):
+        """Returns why an approval without a flaw need not count."""
+        if self._is_suspect(request, approval.by):
+            return "approver may have pushed"
+        if approval.is_doubtful:
+            return "approval of an earlier diff"
+        if method != "squash" and not self._has_only_approved_commits(request, approval, method):
+            return "unread commits"
+        return None
+
+    def _has_only_approved_commits(self, request, approval, method):
+        """Whether the commits that would land are the approved ones, or clean copies of them."""
+        git = self.git
+        base = self.tips[self.base_of(request)]
+        head = tip = self.tips[request.head]
+        while tip and tip != approval.head:
+            tip = self.originals.get(tip)
+        approved = git.without(approval.head, [approval.fork])
+        if not tip or git.without(approval.head, [base]) - approved:
+            return False
+
+        def paths(commits):
+            return {path for each in commits for path in git.change(git.parents(each), each).paths}
+
+        landing = git.rebased(base, head) if method == "rebase" else head
+        listed = paths(approved) | git.change([approval.fork], approval.head).paths
+        return paths(git.without(landing or head, [base])) <= listed
 
     def _pushers_since_base(self, request):
         """Returns who has pushed since the branch last had nothing that the base lacks."""
         pushers = set()
         for move in reversed(self.moves[request.head]):
-            pushers.add(move.by)
+            if not move.is_reviewed:
+                pushers.add(move.by)
             if not move.old or self.git.contains(self.tips[request.base], move.old):
                 break
         return pushers
@@ -267,19 +401,30 @@ class Model:
         others = [
             each
             for each in moves
-            if each.by is not person or each.updated is request or not each.new
+            if each.by is not person or each.updated is request or each.is_reviewed or not each.new
         ]
         reached = {moves[0].old}
         for _ in others:
             reached |= {each.new for each in others if each.old in reached}
         return self.tips[request.head] not in reached
 
-    def _has_moved(self, request, person):
-        """Whether this person has moved the branch since it was created for the request."""
-        moves = self.moves[request.head]
-        earlier = enumerate(moves[: request.opened_after])
-        created = max((at for at, move in earlier if not move.old), default=0)
-        return any(
-            move.by is person and move.new and move.updated is not request
-            for move in moves[created:]
-        )
+    def note_earlier_pushes(self, request):
+        """Those who have pushed before the request was opened are free if its base has that."""
+        for move in reversed(self.moves[request.head][: request.opened_after]):
+            if not move.new:
+                break
+            if not move.is_reviewed and not self.git.contains(self.tips[request.base], move.new):
+                request.suspects.add(move.client)
+
+    def _is_suspect(self, request, person):
+        """Whether this person has possibly brought a commit into the request."""
+        moves = self.moves[request.head][request.opened_after :]
+        pushes = (each for each in moves if each.new and not each.is_reviewed)
+        clients = {each.client for each in pushes if each.updated is not request}
+        if request.base != self.base_of(request):
+            clients |= request.updaters
+        return any(person in each.suspects for each in clients | request.suspects)
+
+
+def _is_strict(rule, person):
+    return rule.strict and not person.is_among(rule.bypass)

@@ -32,8 +32,15 @@ SITUATIONS = (
     "refused: other result",
     "refused: other result of the same head",
     "refused: veto",
-    "main: kept",
-    "main: moved with an exemption",
+    "refused: unlisted path",
+    "refused: unread commits",
+    "refused: approval of an earlier diff",
+    "protected branch: kept",
+    "protected branch: moved with an exemption",
+    "oracle: approvals checked",
+    "tag: beside a protected branch",
+    "two writers: in place",
+    "two writers: on a new branch",
     "updated",
     "form: sent again",
     "thread: resolved",
@@ -70,12 +77,12 @@ async def run(folder, seed, count, ends_at=math.inf, favored=""):
 
 async def _take_a_step(scenario, favored):
     scenario.choose_request()
-    possible = [steps.propose]
+    possible = [steps.requests.propose]
     if scenario.request:
         unmet = scenario.model.judge(scenario.request, scenario.admin).possibly
         if unmet and scenario.chance(PROGRESS):
             scenario.trace.append(f"meet one of {sorted(unmet)}")
-            await steps.meet_a_requirement(scenario, unmet)
+            await steps.reviews.meet_a_requirement(scenario, unmet)
             return
         possible = list(steps.WEIGHTS if all(scenario.tips) else steps.WITHOUT_BRANCHES)
     weights = [FAVORED if each.__name__ == favored else steps.WEIGHTS[each] for each in possible]

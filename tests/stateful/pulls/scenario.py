@@ -3,22 +3,16 @@
 import random
 from collections import Counter
 
-from tests.stateful.pulls.model import GROUP, MAIN, Model, Person
+from tests.stateful.pulls import oracle
+from tests.stateful.pulls.model import GROUP, Model, Person
+from tests.stateful.pulls.oracle import Reading, require
 from tests.support.asgi import ask
 from tests.support.github import WEB
+from tests.support.in_process.clone import branches_among
 from tests.support.pulls import ROLES
 
 FOCUS = 0.85
 """How often a step stays with the previous step's request, so that requests get somewhere."""
-
-
-class Violation(Exception):
-    """The product has broken a promise. Any other exception is a fault of the test."""
-
-
-def require(is_kept, promise):
-    if not is_kept:
-        raise Violation(promise)
 
 
 class Scenario:
@@ -33,6 +27,12 @@ class Scenario:
         self.model = Model(git, list(self.people.values()), root)
         self.request = None
         """The request that the present step is about."""
+        self.readings = {}
+        """What somebody has read of a request, and has not yet given a verdict on."""
+        self.token = None
+        """The repository's token, if it has one."""
+        self.token_makers = {}
+        self.tags = {}
         self.counts = Counter()
         self.trace = []
 
@@ -48,6 +48,10 @@ class Scenario:
         """Mostly returns a writer."""
         writers = [each for each in self.model.people if each.may_write]
         return self.random.choice(writers if self.chance(0.9) else self.model.people)
+
+    def any_client(self):
+        """Sometimes returns the repository's token."""
+        return self.token if self.token and self.chance(0.2) else self.anybody()
 
     @property
     def base(self):
@@ -86,7 +90,15 @@ class Scenario:
             model.move(branch, tip, person)
         return is_allowed
 
+    async def revoke_the_token(self):
+        if self.token:
+            self.trace.append(f"  {self.token.login} is revoked")
+            await self.team.site.edit({WEB: {"tokens": {self.token.login: None}}})
+            self.token = None
+
     async def edit(self, person, **changes):
+        if self.token and self.token.maker is person:
+            await self.revoke_the_token()
         vars(person).update(changes)
         self.trace.append(f"  {person}")
         await self.team.site.edit(
@@ -112,29 +124,70 @@ class Scenario:
         return tip
 
     async def merge(self, person, method):
+        """Returns whether the request has landed. The oracle judges that before the model does."""
         model = self.model
         request = self.request
         base, head = self.tips
-        judgment = model.judge(request, person)
-        may = model.may_merge_into(person, self.base) and not judgment.surely
-        must = may and not judgment.possibly and (method != "rebase" or self._rebases(base, head))
+        judgment = model.judge(request, person, method)
+        may = model.may_merge_into(person, self.base)
+        is_possible = may and not judgment.surely
+        is_possible = is_possible and (method != "rebase" or self._rebases(base, head))
+        must = is_possible and not judgment.possibly
         path = f"pulls/{request.number}/merge"
-        answer = await self.send(person, "PUT", path, {"merge_method": method}, must=must, may=may)
+        answer = await self.send(person, "PUT", path, {"merge_method": method}, must=must, may=True)
         if not answer:
-            if judgment.surely:
+            if judgment.surely or is_possible:
                 self.counts.update(f"refused: {each}" for each in judgment.situations)
-            return
+            return False
 
         landed = await self.fetch(self.base)
+        is_protected = self.base in model.rules
+        is_reviewed = is_protected and await self._check_approvers(person, landed)
+        require(may and not judgment.surely, f"PUT {path} must be refused")
         require(landed == answer.json["sha"], "a merge answers with the base's new tip")
         self.check_landed(method, base, head, landed)
-        self.counts[f"landed: {method}" if self.base == MAIN else "landed: no rule"] += 1
+        self.counts[f"landed: {method}" if is_protected else "landed: no rule"] += 1
         self.counts.update(f"landed: {each}" for each in judgment.situations)
         if len(self.git.merge_bases(base, head)) > 1:
             self.counts["landed: several merge bases"] += 1
         model.note_write(request)
-        model.move(request.base, landed, person)
+        model.move(request.base, landed, person, is_reviewed=is_reviewed)
         request.state = "merged"
+        return True
+
+    async def _check_approvers(self, merger, landed):
+        """Gives the oracle each approver who has counted. Returns whether they were enough."""
+        model = self.model
+        request = self.request
+        row = await self._row_of_the_merge()
+        rule = model.rules[self.base]
+        is_enough = len(row["approvers"]) >= rule.approvals
+        require(is_enough or merger.is_among(rule.skip_review), "a merge has enough approvers")
+
+        old = model.tips[self.base]
+        base_tips = [move.new for move in model.moves[self.base] if move.new]
+        approvals = {each.by.login: each for each in request.verdicts if each.approves}
+        for login in row["approvers"]:
+            require(login in approvals, f"{login} has counted, and has approved")
+            approval = approvals[login]
+            oracle.check_result(self.git, approval.reading, old, landed)
+            oracle.check_history(self.git, approval.reading, old, landed)
+            moves = model.moves[request.head]
+            oracle.check_second_person(self.git, approval.by, request, moves, base_tips)
+            self.counts["oracle: approvals checked"] += 1
+        return row["finding"] == "reviewed"
+
+    async def _row_of_the_merge(self):
+        number = self.request.number
+        merged_at = (await self.team.ada.get(f"pulls/{number}"))["merged_at"]
+        first = path = f"/repos/{WEB}/reviews?branch={self.base}&from={merged_at}"
+        while True:
+            page = await self.team.ada.get(path)
+            for row in page["rows"]:
+                if row["request"] == number:
+                    return row
+            require(page["next"], "the report has a row for each merge")
+            path = f"{first}&cursor={page['next']}"
 
     def _rebases(self, base, head):
         tip = self.git.rebased(base, head)
@@ -150,18 +203,28 @@ class Scenario:
             parents = [base, head] if method == "merge" else [base]
             require(git.parents(landed) == parents, f"the parents of a {method} are {parents}")
 
-    async def check_diff(self, fork, head):
-        """What the model takes as approved is what the request has shown to its reviewer."""
-        files = await self.team.ada.get(f"pulls/{self.request.number}/files")
+    async def read(self):
+        """Returns what the request shows now, and checks that this is git's diff."""
+        base, head = self.tips
+        path = f"pulls/{self.request.number}"
+        files = await self.team.ada.get(f"{path}/files?per_page=100")
+        commits = await self.team.ada.get(f"{path}/commits?per_page=100")
+        fork = self.git.merge_bases(base, head)[0]
         shown = sorted((each["additions"], each["deletions"]) for each in files)
         lines = self.git.git("diff", "--numstat", "--find-renames", fork, head).splitlines()
         counted = sorted(tuple(map(int, line.split()[:2])) for line in lines)
         require(shown == counted, f"the request shows the diff from {fork} to {head}")
+        return Reading(head, files, [each["sha"] for each in commits])
 
     async def check(self):
         """No branch has moved in another way, and the request shows what the model expects."""
-        branches = await self.git.branches(self.team.ada)
+        refs = await self.git.refs(self.team.ada)
+        branches = branches_among(refs)
         require(branches == self.model.tips, f"the branches are {self.model.tips}, not {branches}")
+        for branch in self.model.rules:
+            if branch in branches and any(tag.endswith(branch) for tag in self.tags):
+                await oracle.check_name(self.git, self.team.ada, refs, branch, branches[branch])
+                self.counts["tag: beside a protected branch"] += 1
         request = self.request
         if request is None:
             return

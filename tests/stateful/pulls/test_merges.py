@@ -3,8 +3,8 @@
 import pytest
 
 from tests.stateful.pulls.bugs import BUGS
+from tests.stateful.pulls.oracle import Violation
 from tests.stateful.pulls.run import run
-from tests.stateful.pulls.scenario import Violation
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("unpaced_queries")]
 

@@ -9,6 +9,7 @@ from tests.support.github import WEB
 from tests.support.in_process.git_server import CLIENT_ENVIRONMENT
 
 ZERO = "0" * 40
+_BRANCHES = "refs/heads/"
 # The server dates its commits by the clock, and git expects no commit to be older than its parent.
 _ENVIRONMENT = {name: value for name, value in CLIENT_ENVIRONMENT.items() if "_DATE" not in name}
 
@@ -52,11 +53,14 @@ class Clone:
         done = self.run("merge-base", "--is-ancestor", commit, tip, exit_codes=(0, 1))
         return done.returncode == 0
 
-    async def branches(self, by):
-        """Returns the tips that the site advertises."""
+    async def refs(self, by):
+        """Returns the refs that the site advertises, by their full names."""
         listed = await by("GET", f"/{WEB}.git/info/refs?service=git-upload-pack")
-        found = re.findall(r"([0-9a-f]{40}) refs/heads/([^\0\n]+)", listed.body.decode())
-        return {branch: oid for oid, branch in found}
+        found = re.findall(r"([0-9a-f]{40}) (refs/[^\0\n^]+)[\0\n]", listed.body.decode())
+        return {ref: oid for oid, ref in found}
+
+    async def branches(self, by):
+        return branches_among(await self.refs(by))
 
     async def fetch(self, by, wanted, known=()):
         haves = "".join(_line(f"have {oid}\n") for oid in known)
@@ -65,11 +69,11 @@ class Clone:
         assert answer.status == 200, answer.body
         self.git("unpack-objects", "-q", stdin=answer.body[answer.body.index(b"PACK") :])
 
-    async def push(self, by, tips, known):
-        """Moves branches from their ``known`` tips, with force. ``None`` deletes a branch.
+    async def push(self, by, tips, known, prefix=_BRANCHES):
+        """Moves branches, or other refs, from their ``known`` tips, with force. ``None`` deletes.
         Returns the refusal, or an empty string."""
         commands = [
-            f"{known.get(branch, ZERO)} {tip or ZERO} refs/heads/{branch}"
+            f"{known.get(branch, ZERO)} {tip or ZERO} {prefix}{branch}"
             for branch, tip in tips.items()
         ]
         commands[0] += "\0report-status atomic"
@@ -81,8 +85,14 @@ class Clone:
         answer = await _post(by, "receive-pack", request)
         assert answer.status < 500, answer.body
         said = answer.body.decode(errors="replace")
-        is_accepted = all(f"ok refs/heads/{branch}\n" in said for branch in tips)
+        is_accepted = all(f"ok {prefix}{branch}\n" in said for branch in tips)
         return "" if is_accepted else f"{answer.status} {said}"
+
+
+def branches_among(refs):
+    return {
+        ref.removeprefix(_BRANCHES): oid for ref, oid in refs.items() if ref.startswith(_BRANCHES)
+    }
 
 
 def _line(text):
