@@ -30,9 +30,9 @@ class CommandError(Exception):
 
 
 class ConsentNeeded(CommandError):
-    """A prompt got no answer. The message is followed by the command line with ``--yes``."""
+    """There is no terminal for a question.
+    The message is followed by the command line with ``--yes``."""
 
-    def __init__(self, action: str) -> None:
-        super().__init__(
-            f"no answer to the prompt; to {action} without confirmation, use --yes", Exit.USAGE
-        )
+    def __init__(self, question: str) -> None:
+        refusal = "nothing was changed, because there is no terminal to ask on"
+        super().__init__(f"{question}\n{refusal}; to agree, add --yes", Exit.USAGE)

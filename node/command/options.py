@@ -7,7 +7,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Annotated, Literal
+from typing import Annotated, Literal, TextIO
 
 import typer
 
@@ -247,45 +247,42 @@ PartialCluster = Annotated[Home, From(_partial_cluster)]
 DefaultCluster = Annotated[Home, From(_default_cluster)]
 """The default cluster.
 Used by commands in which ``--node`` means something other than the node to contact."""
-Question = Callable[[str], bool]
 
 
-def always_ask(action: str) -> From:
-    """Provides a ``Question`` that prompts even inside a script.
-    Only ``--yes`` skips the prompt."""
-
-    def question(yes: Yes = False) -> Question:
-        return lambda text: yes or _prompt(text, action)
-
-    return From(question)
+def _confirmation(yes: Yes = False) -> Callable[[str], None]:
+    is_typed = _are_terminals(sys.stdin, sys.stdout, sys.stderr) and not run_by_script()
+    return _ask if is_typed and not yes else never_ask
 
 
-def _confirm_on_terminal(yes: Yes = False) -> Callable[[str], None]:
-    streams = (sys.stdin, sys.stdout, sys.stderr)
-    interactive = all(stream and stream.isatty() for stream in streams)
-    if not interactive or yes or run_by_script():
-        return never_ask
-    return _ask
+Confirm = Annotated[Callable[[str], None], From(_confirmation)]
+"""Asks a person on a terminal before a destructive step that the command line names. A script is
+not asked. Raises ``CommandError`` if the user declines."""
+
+
+def _consent(yes: Yes = False) -> Callable[[str], None]:
+    return never_ask if yes else _ask
+
+
+Consent = Annotated[Callable[[str], None], From(_consent)]
+"""Like ``Confirm``, for a step that removes, weakens or publishes more than the command line names.
+Only ``--yes`` skips the question. Without a terminal, it raises ``ConsentNeeded``."""
 
 
 def never_ask(question: str) -> None:
-    """The ``Confirm`` of a script, and of ``--yes``."""
+    """Agrees to every question."""
 
 
 def _ask(question: str) -> None:
-    if not _prompt(question, "continue"):
+    """Never reads an answer from a pipe or a file, which may be meant for another program."""
+    if not _are_terminals(sys.stdin, sys.stderr):
+        raise ConsentNeeded(question)
+    try:
+        agrees = typer.confirm(printable_lines(question), err=True)
+    except typer.Abort:
+        agrees = False
+    if not agrees:
         raise CommandError("canceled; nothing was changed")
 
 
-Confirm = Annotated[Callable[[str], None], From(_confirm_on_terminal)]
-"""Asks the user to confirm a destructive step, except in scripts.
-Raises ``CommandError`` if the user declines."""
-
-
-def _prompt(question: str, action: str) -> bool:
-    """Asks for confirmation.
-    If no answer can be read, raises a ``CommandError`` (USAGE) that mentions the ``action``."""
-    try:
-        return typer.confirm(printable_lines(question), err=True)
-    except typer.Abort as error:
-        raise ConsentNeeded(action) from error
+def _are_terminals(*streams: TextIO | None) -> bool:
+    return all(stream and stream.isatty() for stream in streams)

@@ -1,7 +1,7 @@
 """How a command states what it deletes or replaces.
 ``--dry-run`` prints the same statement as a real run, and stops there."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Annotated
 
 import typer
@@ -33,6 +33,12 @@ def review(removals: Iterable[Removal], output: Output, confirm: Confirm, hint: 
         output.warning(hint)
     if any(each.needs_consent for each in found):
         confirm("Continue?")
+
+
+def drops_more(removals: Iterable[Removal], with_add: Container[Removal]) -> bool:
+    """Whether replacing a list weakens anything that extending it would keep. The command line does
+    not name that, so it needs ``Consent``."""
+    return any(each.needs_consent and each not in with_add for each in removals)
 
 
 def show_replaced(answer: AccessChanged, output: Output) -> None:

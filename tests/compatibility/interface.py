@@ -187,6 +187,9 @@ def _command(cluster, call, known):
     # .venv is activated.
     settings = {"login": {"GITQUORUM_TOKEN": cluster.token}, "env": {"PATH": os.defpath}}
     ran = cluster.cli(*arguments, ok=False, env=settings.get(words[1]), stdin=stdin.encode())
+    # An intended break of 0.10.0: a script must give its consent. The other facts must still hold.
+    if "to agree, add --yes" in ran.err:
+        ran = cluster.cli(*arguments, "--yes", ok=False)
     (cluster.folder / "last-output").write_text(ran.out)
     if words[1] != "doctor":  # the exit code of `doctor` depends on the machine
         yield f"exit {ran.code}"

@@ -453,7 +453,7 @@ def check_wiki_follows(cluster):
     assert guest.served(1, wiki).status == 200
     cluster.write(1, "PATCH", f"/api/v3/repos/{level_5.GATED}", {"private": True})
     assert guest.served(1, wiki).status in (401, 404)
-    cluster.cli("repo", "rename", level_5.GATED, "lab/final")
+    cluster.cli("repo", "rename", level_5.GATED, "lab/final", "--yes")
     assert cluster.read(1, wiki)["repo_id"] == "lab/final.wiki"
 
 

@@ -4,6 +4,7 @@ its folder and its clocks."""
 import errno
 import json
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -133,6 +134,11 @@ class Cluster(Deployment):
             (self.folder / "secret").write_text(SECRET)
             words += ["--secret-file", self.folder / "secret"]
         return super().run(*words)
+
+    def paste(self, line):
+        """The operator and the users consent to what these commands remove."""
+        may_ask = re.search(r" repo (protect|job|rename|edit) | user link | --accounts", line)
+        return super().paste(f"{line} --yes" if may_ask and " -- " not in line else line)
 
     def operate(self, *arguments):
         """Runs a command.

@@ -10,9 +10,9 @@ from node.access.removals import removed_by
 from node.answers.records import ShownJob, ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, record, repository_key
-from node.command.options import Confirm, NodeUrl, RepoName, never_ask
+from node.command.options import Confirm, Consent, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
-from node.command.previews import review
+from node.command.previews import drops_more, review
 
 _ADD_HINT = "to keep the job's other claims, use --add"
 
@@ -49,6 +49,7 @@ def job(
     ] = False,
     off: Annotated[bool, typer.Option("--off", help="Revoke its access.")] = False,
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Give a CI job access to a repository through its OIDC identity.
 
@@ -58,7 +59,7 @@ def job(
     if job is None:
         show(url, name, output)
     elif off:
-        _set(url, name, job, None, output, confirm)
+        _set(url, name, job, None, output, confirm, consent)
     else:
         admit(
             url,
@@ -71,6 +72,7 @@ def job(
             may="read" if read else "write",
             add=add,
             confirm=confirm,
+            consent=consent,
         )
 
 
@@ -101,6 +103,7 @@ def admit(
     may: str,
     add: bool = False,
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Lets a CI job access a repository."""
     if issuer is None or subject is None:
@@ -114,7 +117,7 @@ def admit(
             "--claim needs a name and a value: --claim repository_id=456", Exit.USAGE
         )
     entry = {"issuer": issuer, "sub": subject, "claims": wanted, "may": may}
-    _set(url, name, job, entry, output, confirm, add=add)
+    _set(url, name, job, entry, output, confirm, consent, add=add)
 
 
 def _set(
@@ -124,6 +127,7 @@ def _set(
     wanted: Patch | None,
     output: Output,
     confirm: Confirm,
+    consent: Consent,
     *,
     add: bool = False,
 ) -> None:
@@ -132,8 +136,9 @@ def _set(
         adding = {"jobs": {job: _entry(present, wanted, add=True)}}
         patch = {"jobs": {job: _entry(present, wanted, add=add)}}
         removals = removed_by(repository, found, patch)
-        add_keeps_more = removals != removed_by(repository, found, adding)
-        review(removals, output, confirm, _ADD_HINT if add_keeps_more else "")
+        with_add = removed_by(repository, found, adding)
+        ask = consent if drops_more(removals, with_add) else confirm
+        review(removals, output, ask, _ADD_HINT if removals != with_add else "")
         return patch
 
     def read() -> ShownRecord:

@@ -11,7 +11,7 @@ from node.access.removals import removed_by
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit
 from node.client.records import Patch, change_record, owner_name, record
-from node.command.options import Confirm, NodeUrl, never_ask
+from node.command.options import Confirm, Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
 from node.common.text.printable import printable
@@ -35,7 +35,7 @@ def link(
     add: Annotated[
         bool, typer.Option("--add", help="Keep the account's other links at this issuer.")
     ] = False,
-    confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Link an account to a single sign-on (OIDC) identity.
     Without --add, this replaces its links at the issuer."""
@@ -47,7 +47,7 @@ def link(
         issuer,
         lambda linked: patch_of(linked, issuer, subject),
         output,
-        confirm,
+        consent,
         hint="to add a login beside the others, use --add",
     )
     replaced = (

@@ -17,7 +17,7 @@ from node.client.progress import Progress
 from node.client.records import Patch, applied, check_kind, made_by, owned_by, owner_name
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import settled, write
-from node.command.options import Confirm, From, NodeUrl, Question, always_ask
+from node.command.options import Confirm, Consent, From, NodeUrl
 from node.command.output import Output
 from node.common.text.printable import printable
 
@@ -73,7 +73,6 @@ def _choices(
 
 
 Chosen = Annotated[Choices, From(_choices)]
-AskToRemove = Annotated[Question, always_ask("remove")]
 
 
 def disable(
@@ -82,7 +81,7 @@ def disable(
     output: Output,
     choices: Chosen,
     confirm: Confirm,
-    ask: Annotated[Question, always_ask("revoke them")],
+    consent: Consent,
 ) -> None:
     """Disable an account. First shows what will stop working and what will remain.
 
@@ -101,10 +100,10 @@ def disable(
         return
     leaving.require_choice(f"{account} was not disabled")
     derived = leaving.derived if choices.revoke else 0
-    if not derived:
+    if derived:
+        consent(f"Disable {account}, and also revoke {derived:,} derived credentials?")
+    else:
         confirm(f"Disable {account}?")
-    elif not ask(f"Disable {account}, and also revoke {derived:,} derived credentials?"):
-        raise CommandError(f"{account} was not disabled")
     is_own = leaving.is_own()
     # A handover comes first, so that nothing that is kept stops in between.
     if is_own or choices.successor:
@@ -123,23 +122,23 @@ def disable(
 
 
 def remove_user(
-    url: NodeUrl, name: Account, output: Output, choices: Chosen, confirm: AskToRemove
+    url: NodeUrl, name: Account, output: Output, choices: Chosen, consent: Consent
 ) -> None:
     """Remove an account and its tokens permanently. First shows what is affected, and asks for
     confirmation. The name cannot be reused."""
-    _remove(_Departure(url, owner_name(name), "user", "remove", choices, output), confirm)
+    _remove(_Departure(url, owner_name(name), "user", "remove", choices, output), consent)
 
 
 def remove_group(
-    url: NodeUrl, name: GroupName, output: Output, choices: Chosen, confirm: AskToRemove
+    url: NodeUrl, name: GroupName, output: Output, choices: Chosen, consent: Consent
 ) -> None:
     """Remove a group permanently. First shows what is affected, and asks for confirmation. The name
     cannot be reused."""
-    _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), confirm)
+    _remove(_Departure(url, owner_name(name), "group", "remove", choices, output), consent)
 
 
 @linearizable_reads()
-def _remove(leaving: "_Departure", confirm: Question) -> None:
+def _remove(leaving: "_Departure", consent: Consent) -> None:
     """With ``--dry-run``, ``--revoke`` or ``--hand-over``, the name may have been removed
     already."""
     url = leaving.url
@@ -170,8 +169,7 @@ def _remove(leaving: "_Departure", confirm: Question) -> None:
     else:
         leaving.require_choice(f"{name} was not removed")
         question = f"Remove the {noun} {name}? The name cannot be reused."
-    if not confirm(question):
-        raise CommandError("nothing was changed" if was_removed else f"{name} was not removed")
+    consent(question)
     is_own = leaving.is_own()
     leaving.settle("" if was_removed else f"{name} was not removed, and ")
     if not was_removed:

@@ -35,9 +35,9 @@ from node.command.access.approvals import (
     required_approvals,
     review_patch,
 )
-from node.command.options import Confirm, NodeUrl, never_ask
+from node.command.options import Confirm, Consent, NodeUrl, never_ask
 from node.command.output import Output, table
-from node.command.previews import review
+from node.command.previews import drops_more, review
 from node.common.text.access_records import ANY_REPORTER
 
 Target = Annotated[
@@ -136,6 +136,7 @@ def protect(
     ] = False,
     off: Annotated[bool, typer.Option("--off", help="Remove this rule.")] = False,
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Restrict who may push to a branch, and require statuses or approvals. A push must satisfy
     every rule that matches the branch.
@@ -183,9 +184,8 @@ def protect(
     if pattern is not None:
         if approvals is not None:
             check_level(url, "requiring pull requests")
-        _change(
-            url, name, key, full_pattern(pattern), None if off else rule, output, confirm, add=add
-        )
+        refs = full_pattern(pattern)
+        _change(url, name, key, refs, None if off else rule, output, confirm, consent, add=add)
     elif rule or off:
         raise CommandError(
             f"name a branch or a pattern, as in: gitquorum repo protect {name} main", Exit.USAGE
@@ -202,6 +202,7 @@ def _change(
     rule: Patch | None,
     output: Output,
     confirm: Confirm,
+    consent: Consent,
     *,
     add: bool,
 ) -> None:
@@ -226,10 +227,10 @@ def _change(
         adding = applied(found, extended(found))
         patch = adding if add else applied(found, rule)
         removals = removed_by(key, found, patch)
-        add_keeps_more = refs in found.get("protect", {}) and removals != removed_by(
-            key, found, adding
-        )
-        review(removals, output, confirm, _ADD_HINT if add_keeps_more else "")
+        with_add = removed_by(key, found, adding)
+        add_keeps_more = refs in found.get("protect", {}) and removals != with_add
+        ask = consent if drops_more(removals, with_add) else confirm
+        review(removals, output, ask, _ADD_HINT if add_keeps_more else "")
         return patch
 
     see = f"gitquorum repo protect {name}"

@@ -15,7 +15,7 @@ from node.client.records import Kept, Patch, change, created_by, portions, recor
 from node.client.rest import get, linearizable_reads
 from node.client.restoration import record_revocation
 from node.client.writes import settled, write
-from node.command.options import Question
+from node.command.options import Consent
 from node.command.output import Output
 from node.common.text.printable import printable
 
@@ -25,7 +25,7 @@ TRASH_TIMEOUT_S = 120.0
 
 
 @linearizable_reads()
-def revoke_all(url: str, holder: str, output: Output, ask: Question) -> None:
+def revoke_all(url: str, holder: str, output: Output, consent: Consent) -> None:
     """Also revokes what an account has created for others whom the caller administers."""
     who = get(url, "/whoami").require("nothing was done", WhoAmI)
     held = record(url, holder, entries=False)
@@ -35,8 +35,7 @@ def revoke_all(url: str, holder: str, output: Output, ask: Question) -> None:
     if created:
         listed = (f"  the {each.kind} {each.label} of {each.holder}" for each in created)
         output.progress("\n".join((f"{holder} created these for others:", *listed)))
-        if not ask("Revoke these too?"):
-            raise CommandError("nothing was revoked")
+        consent("Revoke these too?")
 
     own = {holder: _revocation(holder)}
     is_caller = who.get("account") == holder
@@ -60,17 +59,16 @@ def revoke_all(url: str, holder: str, output: Output, ask: Question) -> None:
 
 
 @linearizable_reads()
-def revoke_everybodys(url: str, output: Output, ask: Question) -> None:
+def revoke_everybodys(url: str, output: Output, consent: Consent) -> None:
     who = get(url, "/whoami").require("nothing was done", WhoAmI)
     if not who.get("cluster_admin"):
         raise CommandError("only a cluster admin can revoke everybody's credentials")
     before = records(url)
     holders = _holders(before)
-    if not ask(
+    consent(
         f"Revoke all tokens, SSH keys, company logins and CI jobs of {len(holders)} accounts and "
         "repositories, and of those in the trash? Everybody will need new ones."
-    ):
-        raise CommandError("nothing was revoked")
+    )
 
     if not record_revocation(url):
         output.warning(

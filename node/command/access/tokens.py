@@ -27,7 +27,7 @@ from node.command.access.last_use import described, last_uses
 from node.command.access.revocations import revoke_all, revoke_everybodys
 from node.command.credential_store import TOKEN_VARIABLE, CredentialStore
 from node.command.local.home import Home
-from node.command.options import At, Confirm, From, NodeUrl, Question, always_ask, url_of
+from node.command.options import At, Confirm, Consent, From, NodeUrl, url_of
 from node.command.output import Output, table
 from node.common.text.access_records import expiry_of, scope_of
 
@@ -277,7 +277,7 @@ def revoke_command(
     context: typer.Context,
     output: Output,
     confirm: Confirm,
-    ask: Annotated[Question, always_ask("revoke")],
+    consent: Consent,
     name: Annotated[str | None, typer.Argument(help="Name of the token.", metavar="NAME")] = None,
     user: User = None,
     repo: Repo = None,
@@ -312,12 +312,12 @@ def revoke_command(
         )
     url = url_of(context, node)
     if everybody:
-        revoke_everybodys(url, output, ask)
+        revoke_everybodys(url, output, consent)
         return
     holder = whose(url, user, repo)
     if name is None:
         confirm(f"Permanently revoke all credentials of {holder.name}?")
-        revoke_all(url, holder.name, output, ask)
+        revoke_all(url, holder.name, output, consent)
         return
     confirm(f"Permanently revoke the token {name} of {holder.name}?")
     revoke(url, holder, name, output)

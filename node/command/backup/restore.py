@@ -7,7 +7,7 @@ import typer
 from node.backup import restoring
 from node.client.times import HELP, given_time
 from node.command.backup.destination import BackupFolder
-from node.command.options import Confirm, NodeUrl, never_ask
+from node.command.options import Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
 
@@ -69,7 +69,7 @@ def restore(
             ),
         ),
     ] = False,
-    confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> dict[str, Any]:
     """Restore missing repositories from a backup. On a new cluster, also restore the accounts.
     Never overwrites a repository. Access that a later backup records as closed stays closed."""
@@ -84,7 +84,7 @@ def restore(
         trust_names=trust_names,
         accounts=accounts,
         reopen=reopen,
-        review=lambda removals: review(removals, output, confirm),
+        review=lambda removals: review(removals, output, consent),
     ) as report:
         result = report.as_json()
         output.result(result, report.text())

@@ -19,7 +19,7 @@ from node.command.local.init import init as init_local
 from node.command.machine_node import BesideService, MachineNode, as_owner_of
 from node.command.observability.programs import init_observability
 from node.command.observability.receiver import Receiver, receiver_of
-from node.command.options import Access, Confirm, From
+from node.command.options import Access, Consent, From
 from node.command.output import Output
 from node.common.text.wording import counted
 
@@ -118,7 +118,7 @@ def init(
     context: typer.Context,
     home: Home,
     output: Output,
-    confirm: Confirm,
+    consent: Consent,
     given: Annotated[InitOptions, From(InitOptions)],
 ) -> None:
     """Create keys, configurations and data directories for a local cluster. Starts nothing."""
@@ -166,7 +166,7 @@ def init(
         made = init_machines(Path.cwd(), given.url, given.cluster, output)
     else:
         if given.force:
-            confirm_purge(home, output, confirm)
+            confirm_purge(home, output, consent)
         made = _init_local(home, given, output)
     output.result(made)
 

@@ -17,7 +17,7 @@ import fcntl
 import os
 import secrets
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field
 from itertools import count
@@ -44,7 +44,7 @@ from node.command.drill.targets import (
     why_not,
 )
 from node.command.local.home import Home
-from node.command.options import Question, always_ask
+from node.command.options import Consent
 from node.command.output import Output, table
 
 OWNER = "gitquorum-drill"
@@ -97,7 +97,7 @@ class Plan:
 def command(
     home: Home,
     output: Output,
-    confirm: Annotated[Question, always_ask("drill")],
+    consent: Consent,
     rounds: Annotated[
         int | None,
         typer.Option(
@@ -147,7 +147,7 @@ def command(
     """Kill, pause and partition one node at a time while pushes continue. Each fault is undone. Use
     it on a staging cluster."""
     plan = Plan.of(rounds, only, hold, DrillLimits(deadline_s=deadline, current_s=recovery))
-    result, code = drill(home, targets_of(home, url or (), token), plan, output, confirm)
+    result, code = drill(home, targets_of(home, url or (), token), plan, output, consent)
     output.result(result, None if output.as_json else human(result))
     if code:
         raise typer.Exit(code)
@@ -168,7 +168,7 @@ def drill(
     targets: Sequence[Target],
     plan: Plan,
     output: Output,
-    confirm: Callable[[str], bool],
+    consent: Consent,
 ) -> tuple[dict[str, Any], int]:
     """Runs the drill. Returns the results and the exit code.
 
@@ -183,11 +183,10 @@ def drill(
         output.warning(f"cannot inject the {kind} fault: {reason}")
     about_s = len(kinds) * rounds * (plan.hold_s + 10)
     names = ", ".join(target.id for target in targets)
-    if not confirm(
+    consent(
         f"{', '.join(kinds)}: {rounds} times each, one node of {names} at a time, "
         f"for about {about_s:.0f} s. Continue?"
-    ):
-        raise CommandError("the drill was canceled; nothing was done")
+    )
     with ExitStack() as stack:
         stack.enter_context(_alone(home))
         interrupts = stack.enter_context(Interrupts())

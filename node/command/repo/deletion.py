@@ -15,7 +15,7 @@ from node.client.progress import announce
 from node.client.repositories import path_of, repository_name, trashed
 from node.client.rest import NodeSilent, get
 from node.client.writes import settled, show_notes, write
-from node.command.options import NodeUrl, Question, RepoName, always_ask
+from node.command.options import Consent, NodeUrl, RepoName
 from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run
 from node.command.repo.names import ALSO_DELETED, KINDS_OF_FILES
@@ -28,7 +28,7 @@ def delete(
     url: NodeUrl,
     name: RepoName,
     output: Output,
-    confirm: Annotated[Question, always_ask("delete")],
+    consent: Consent,
     *,
     permanent: Annotated[
         bool, typer.Option("--permanent", help="Bypass the trash. This cannot be undone.")
@@ -58,8 +58,7 @@ def delete(
         show_dry_run({**preview, **sizes}, statement, output)
         return None
     announce(statement, output)
-    if not confirm(f"Delete {name} (version {found.get('version')}) on every node?"):
-        raise CommandError(failed)
+    consent(f"Delete {name} (version {found.get('version')}) on every node?")
     body = settled(
         write(url, "DELETE", path + query, check_with=f"gitquorum repo show {name}"),
         failed,

@@ -2,7 +2,6 @@
 
 import os
 from collections.abc import Mapping, Sequence
-from functools import partial
 from typing import Annotated, Any
 
 import typer
@@ -10,7 +9,7 @@ import typer
 from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.client.repositories import clone_url
-from node.command.options import ClientUrl, Confirm, NodeUrl, Question, always_ask, never_ask
+from node.command.options import ClientUrl, Confirm, Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
 from node.command.repo.import_summary import as_json, as_text, show_losses
@@ -113,7 +112,7 @@ def import_(
     ] = False,
     client_url: ClientUrl = "",
     confirm: Confirm = never_ask,
-    sends_events: Annotated[Question, always_ask("send these events")] = lambda question: True,
+    consent: Consent = never_ask,
 ) -> dict[str, Any]:
     """Copy a repository from another Git server: branches, tags, notes, default branch, large
     files and protection rules.
@@ -156,7 +155,7 @@ def import_(
         missing_rules=missing_rules,
         public=public or None,
         client_url=client_url,
-        confirm=partial(_require, sends_events),
+        confirm=consent,
     )
     # A preview reads the source once more, so a script gets only the report of the run.
     if prune and not dry_run and confirm is not never_ask:
@@ -199,11 +198,6 @@ def import_(
     if report.problem:
         raise CommandError(report.problem)
     return result
-
-
-def _require(agrees: Question, question: str) -> None:
-    if not agrees(question):
-        raise CommandError("canceled; nothing was changed")
 
 
 def _removals(losses: Mapping[str, Sequence[str]]) -> list[Removal]:

@@ -24,10 +24,9 @@ from node.command.options import (
     ById,
     ClientUrl,
     Confirm,
+    Consent,
     NodeUrl,
-    Question,
     RepoName,
-    always_ask,
     never_ask,
 )
 from node.command.output import Output, table
@@ -74,6 +73,7 @@ def rename(
     ] = False,
     client_url: ClientUrl = "",
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Rename a repository, or transfer it.
     The old name keeps working until another repository takes it."""
@@ -82,9 +82,12 @@ def rename(
     asked = {"to": new, "keep_access": keep_access}
     last = repository_name(present_name(url, name))
     drops_access = last.owner_id != wanted.owner_id and not keep_access
-    # A script gets the node's own list, after the transfer.
-    if drops_access and confirm is not never_ask:
-        review(_lost_in_transfer(url, last.key), output, confirm, "to keep them, use --keep-access")
+    # With --yes, only the node's own list is shown, after the transfer.
+    if drops_access and consent is not never_ask:
+        lost = _lost_in_transfer(url, last.key)
+        hooks = Removal(f"remove {last.key} from any webhooks and push mirrors that name it")
+        ask = consent if lost else confirm
+        review([*lost, hooks], output, ask, "to keep them, use --keep-access")
     answer = write(
         url,
         "POST",
@@ -111,8 +114,7 @@ def rename(
 
 def _lost_in_transfer(url: str, name: str) -> list[Removal]:
     patch = dict.fromkeys(("grants", "tokens", "keys", "jobs"))
-    hooks = Removal(f"remove {name} from any webhooks and push mirrors that name it")
-    return [*removed_by(name, record(url, name), patch), hooks]
+    return removed_by(name, record(url, name), patch)
 
 
 def _changes(body: Named) -> list[str]:
@@ -204,7 +206,7 @@ def purge(
     url: NodeUrl,
     name: RepoName,
     output: Output,
-    confirm: Annotated[Question, always_ask("erase")],
+    consent: Consent,
     *,
     by_id: ById = False,
     dry_run: DryRun = False,
@@ -222,11 +224,10 @@ def purge(
         show_dry_run(found, statement, output)
         return
     announce(statement, output)
-    if not confirm(
+    consent(
         f"Erase {found['repo_id']}, deleted on {_minute(found['deleted_at'])} UTC? This "
         "cannot be undone."
-    ):
-        raise CommandError(f"{name} was not erased")
+    )
     answer = write(
         url, "DELETE", f"{TRASH}/{found['id']}", check_with=LIST_COMMAND, timeout_s=WRITE_S
     )

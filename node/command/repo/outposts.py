@@ -15,7 +15,7 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, get_pages
 from node.client.writes import settled, write
-from node.command.options import Confirm, NodeUrl, RepoName, never_ask
+from node.command.options import Consent, NodeUrl, RepoName, never_ask
 from node.command.output import Output, table
 from node.command.previews import review
 from node.common.text.wording import counted
@@ -85,11 +85,11 @@ def remove(
     output: Output,
     *,
     accept_loss: bool,
-    confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     if accept_loss:
         text = f"discard any pushes to {name}@{region} that have not reached home"
-        review([Removal(text)], output, confirm, f"to count them, run: {_show_command(name)}")
+        review([Removal(text)], output, consent, f"to count them, run: {_show_command(name)}")
     path = f"{_path(name)}/{quote(region, safe='')}{'?accept_loss=true' if accept_loss else ''}"
     body = settled(
         write(url, "DELETE", path, check_with=_show_command(name), timeout_s=WRITE_S),

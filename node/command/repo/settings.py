@@ -15,7 +15,7 @@ from node.client.records import applied, has_record, owner_name, record, reposit
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, linearizable_reads
 from node.client.writes import settled, show_notes, write
-from node.command.options import At, Confirm, NodeUrl, RepoName, never_ask, url_of
+from node.command.options import At, Confirm, Consent, NodeUrl, RepoName, never_ask, url_of
 from node.command.output import Output, table
 from node.command.previews import review, show_replaced
 from node.command.repo import outposts
@@ -153,6 +153,7 @@ def edit_command(
     ] = False,
     node: At = None,
     confirm: Confirm = never_ask,
+    consent: Consent = never_ask,
 ) -> None:
     """Change a repository's settings. Omitted settings are unchanged."""
     if internal and public is not None:
@@ -179,7 +180,7 @@ def edit_command(
             no_outpost,
             output,
             accept_loss=accept_loss,
-            confirm=confirm,
+            consent=consent,
         )
     else:
         edit(url_of(context, node), name, output, wanted, default_branch, confirm)

@@ -19,7 +19,7 @@ from node.client.progress import announce
 from node.client.repositories import path_of, repository_name
 from node.client.rest import NodeSilent, get, linearizable_reads, refuse
 from node.client.writes import settled, write
-from node.command.options import NodeUrl, Question, RepoName, always_ask
+from node.command.options import Consent, NodeUrl, RepoName
 from node.command.output import Output
 from node.command.previews import DryRun, preview_in, show_dry_run
 from node.command.repo.remaining_copies import RemainingCopy, remaining_copies
@@ -54,7 +54,7 @@ def sweep(
     url: NodeUrl,
     name: RepoName,
     output: Output,
-    confirm: Annotated[Question, always_ask("sweep")],
+    consent: Consent,
     *,
     now: Annotated[
         bool,
@@ -143,8 +143,8 @@ def sweep(
         show_dry_run(planned, statement + warning, output)
         return
     announce(statement, output)
-    if (now or delete_orphans) and not confirm(f"Remove all of that from {name}, permanently?"):
-        raise CommandError(failed)
+    if now or delete_orphans:
+        consent(f"Remove all of that from {name}, permanently?")
 
     asked = {"now": now, "delete_orphans": orphans} if states_choice else {"now": now}
     body = {**asked, "commits": commits} if commits else asked

@@ -5,7 +5,7 @@ point, and run again on any node's machine.
 """
 
 import time
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from shlex import quote
 from typing import Annotated
@@ -14,7 +14,7 @@ import typer
 
 from node.client.errors import CommandError, Exit
 from node.command.local.home import Home
-from node.command.options import Confirm, From, OwnedHome, Question, always_ask
+from node.command.options import Confirm, Consent, From, OwnedHome
 from node.command.output import Output
 from node.command.rotation import followers
 from node.command.rotation.holders import survey
@@ -58,7 +58,7 @@ class Step:
     home: OwnedHome
     output: Output
     confirm: Confirm
-    ask: Annotated[Question, always_ask("replace it")]
+    consent: Consent
     finish: Finish = False
     now: Now = False
     copy_from: CopyFrom = None
@@ -75,7 +75,7 @@ class Step:
             self.confirm(f"Overwrite the keys of all nodes with those of {self.copy_from}?")
             Rotation(kind, self.home, self.output).copy_from(self.copy_from)
         elif self.now:
-            Rotation(kind, self.home, self.output).replace(self.ask)
+            Rotation(kind, self.home, self.output).replace(self.consent)
         else:
             Rotation(kind, self.home, self.output).begin()
 
@@ -165,14 +165,12 @@ class Rotation:
             time.sleep(POLL_S)
         self._apply(progress.keys[1:], nodes, f"the old {self._title} is dropped", again)
 
-    def replace(self, confirm: Callable[[str], bool]) -> None:
+    def replace(self, consent: Consent) -> None:
         """Replaces the key on every node immediately, with no period in which both the old and the
         new key are valid."""
         has_one = any(each.keys or each.damage for each in self._progress.holdings.values())
-        if has_one and not confirm(
-            f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}"
-        ):
-            raise CommandError(f"the {self._title} is unchanged")
+        if has_one:
+            consent(f"Replace the {self._title}? {followers.LOCKED_OUT[self._kind]}")
         present = (key for each in self._progress.holdings.values() for key in each.keys)
         key = new_key(self._kind, present)
         again = self._copy_command(self._holders[0].name)

@@ -3,8 +3,8 @@
 import os
 import re
 import time
-from collections.abc import Container, Iterator
-from dataclasses import asdict, dataclass
+from collections.abc import Container
+from dataclasses import dataclass
 from typing import Annotated, cast, get_args
 
 import typer
@@ -99,13 +99,6 @@ class PlanOptions:
         self._time_and_zone()
         if self._counts() and self.keep_all:
             raise CommandError("--keep-all contradicts the other --keep options", Exit.USAGE)
-
-    def arguments(self, given: Container[str]) -> Iterator[str]:
-        """Yields the options that were ``given``, for a printed command."""
-        for name, value in asdict(self).items():
-            if name in given:
-                option = f"--{name.replace('_', '-')}"
-                yield option if value is True else f"{option} {value}"
 
     def _hours(self) -> Hours:
         if self.every not in get_args(Hours):

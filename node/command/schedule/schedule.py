@@ -45,7 +45,7 @@ from node.command.backup.destination import StoreOptions, destination_of
 from node.command.backup.machine import disk_warning
 from node.command.local.home import ClusterNode, Home
 from node.command.machine_node import MachineNode
-from node.command.options import Confirm, From, Yes, never_ask
+from node.command.options import Confirm, Consent, From
 from node.command.output import Output, facts
 from node.command.schedule import timer
 from node.command.schedule.folder import check_folder, hand_over, open_to_service
@@ -84,6 +84,7 @@ def schedule_backup(
     store: Annotated[StoreOptions, From(StoreOptions)],
     output: Output,
     confirm: Confirm,
+    consent: Consent,
     *,
     given: Annotated[set[str], From(given_options)],
     update: Annotated[
@@ -95,7 +96,6 @@ def schedule_backup(
         bool, typer.Option("--off", help="Remove the schedule. The backups stay.")
     ] = False,
     dry_run: DryRun = False,
-    yes: Yes = False,
 ) -> None:
     """Schedule regular backups, and make the first one now. Run it as root on a node's machine, or
     in a node's container.
@@ -115,7 +115,7 @@ def schedule_backup(
         )
     if actions > 1 or (actions and (update or options != PlanOptions())):
         raise CommandError("--show, --now and --off take only the destination", Exit.USAGE)
-    command = _Command(home, output, confirm, dry_run=dry_run, yes=yes)
+    command = _Command(home, output, confirm, consent, dry_run=dry_run)
     if show:
         command.show()
     elif now:
@@ -129,14 +129,14 @@ def schedule_backup(
 
 class _Command:
     def __init__(
-        self, home: Home, output: Output, confirm: Confirm, *, dry_run: bool, yes: bool
+        self, home: Home, output: Output, confirm: Confirm, consent: Consent, *, dry_run: bool
     ) -> None:
         self._home = home
         self._machine = home if isinstance(home, MachineNode) else None
         self._output = output
         self._confirm = confirm
+        self._consent = consent
         self._dry_run = dry_run
-        self._lacks_consent = confirm is never_ask and not (yes or dry_run)
 
     def set(
         self,
@@ -178,13 +178,6 @@ class _Command:
             )
 
         deleted = deleted_by(destination, old, plan, datetime.now(UTC))
-        if deleted and self._lacks_consent:
-            words = " ".join((destination.quoted, *options.arguments(given)))
-            raise CommandError(
-                f"nothing was changed, because this would {next(deletions(deleted))}; "
-                f"to agree, run: gitquorum schedule-backup {words} --yes",
-                Exit.USAGE,
-            )
         if not self._shown_change(present.report, plan, destination, deleted):
             return
         backups = 0
@@ -235,7 +228,7 @@ class _Command:
             steps += dropped_settings(old, plan, at)
         elif plan.node:
             steps += self._dropped_with_timer(plan.destination, plan.keep)
-        return self._shown_first([*steps, *deletions(deleted)])
+        return self._shown_first([*steps, *deletions(deleted)], deletes=bool(deleted))
 
     def _dropped_with_timer(self, folder: str, keep: Mapping[str, int]) -> Iterator[str]:
         timed = timer.timer_folder(self._machine) if self._machine else None
@@ -292,6 +285,7 @@ class _Command:
 
     def _set_timer(self, machine: MachineNode, folder: Path, keep: int, at: str) -> None:
         destination = Destination(str(folder))
+        deleted = timer.deleted_by_timer(folder, keep)
         steps = [
             f"give {folder} to the user {service.USER}",
             (
@@ -300,9 +294,9 @@ class _Command:
             ),
             _keys_step(destination),
             *self._dropped_with_timer(str(folder), {"last": keep}),
-            *deletions(timer.deleted_by_timer(folder, keep)),
+            *deletions(deleted),
         ]
-        if not self._shown_first(steps):
+        if not self._shown_first(steps, deletes=bool(deleted)):
             return
         with service.alone():
             hand_over(destination, folder, machine.folder)
@@ -382,8 +376,9 @@ class _Command:
             found.sort(key=lambda each: each["node_id"] != own)
         return found[0] if found else None
 
-    def _shown_first(self, steps: list[str]) -> bool:
-        return show_first(steps, self._output, self._confirm, dry_run=self._dry_run)
+    def _shown_first(self, steps: list[str], *, deletes: bool = False) -> bool:
+        ask = self._consent if deletes else self._confirm
+        return show_first(steps, self._output, ask, dry_run=self._dry_run)
 
     def _own_node(self) -> ClusterNode:
         """In a local cluster, that is the first node."""

@@ -277,9 +277,7 @@ def test_repositories_are_created_listed_shown_and_deleted(rabbitmq: Cluster, wo
         assert found["version"] == 2
         assert found["node_id"] == "node-1"
     assert "committed" in rabbitmq.cli("tx", "show", pushed.transaction).out
-    assert "to delete without confirmation, use --yes" in told_last(
-        _cli(rabbitmq, "repo", "delete", name), Exit.USAGE
-    )
+    assert "to agree, add --yes" in told_last(_cli(rabbitmq, "repo", "delete", name), Exit.USAGE)
     assert rabbitmq.agree(name) == 2
     deleted = rabbitmq.cli("repo", "delete", name, "--yes", "--json").json()
     assert deleted["deleted"] is True

@@ -74,7 +74,8 @@ class Operator:
         """Runs the commands that a restore has printed."""
         assert result["commands"]
         for command in result["commands"]:
-            await self.shell.run(command.removeprefix("gitquorum "))
+            consent = " --yes" if "--accounts" in command else ""
+            await self.shell.run(command.removeprefix("gitquorum ") + consent)
 
     async def tip(self, name):
         answer = await self.shell.rest("GET", f"/repos/{name}/refs")

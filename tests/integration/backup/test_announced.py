@@ -37,7 +37,7 @@ async def test_overwriting_the_accounts_names_them_and_those_that_stay(tmp_path,
         revoked = (await op.site.account("bob")).token
         await op.run("backup")
         await op.site.edit({"bob": {"tokens": None}, "ada": {"kind": "user"}})
-        told = (await op.run("restore", "--accounts"))["rights"]
+        told = (await op.run("restore", "--accounts --yes"))["rights"]
         assert (await op.shell.rest("GET", "/access", token=revoked)).ok
         assert "overwritten: bob; access that was revoked there after" in told
         assert told.endswith("not in the backup, and unchanged: ada")

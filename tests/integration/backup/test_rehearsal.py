@@ -153,7 +153,7 @@ async def test_a_hook_returns_to_its_repository_after_a_rollback_across_a_rename
         await op.run("backup")
         await op.roll_back()
 
-        result = await op.run("restore", "--accounts")
+        result = await op.run("restore", "--accounts --yes")
         hooks = json.loads((await op.shell.run("hook list --json")).out)
     assert [(each["name"], each["repos"]) for each in hooks] == [("shop", [WEB])]
     assert [each for each in result["left_out"] if each.startswith("webhook ")][:1] == [

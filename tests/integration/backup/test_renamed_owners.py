@@ -30,12 +30,12 @@ async def test_restored_rights_go_to_the_renamed_account(tmp_path, capsys):
         await op.run("backup")
 
         await op.roll_back()
-        await op.run("restore", "--accounts")
+        await op.run("restore", "--accounts --yes")
         await check("rob")
 
         await op.shell.run("user rename rob bo")
         await op.shell.run("repo grant acme/web bo none")
-        await op.run("restore", "--accounts")
+        await op.run("restore", "--accounts --yes")
         await check("bo")
 
 
@@ -53,11 +53,11 @@ async def test_a_return_to_a_former_name_is_repeated_only_if_a_rollback_has_undo
         await op.shell.run("user rename rob bob")
         await op.run("backup")
         await op.shell.run("user rename bob rob")
-        await op.run("restore", "--accounts")
+        await op.run("restore", "--accounts --yes")
         assert await name() == "rob"
 
         await op.roll_back()
-        await op.run("restore", "--accounts")
+        await op.run("restore", "--accounts --yes")
         assert await name() == "bob"
 
 
@@ -103,7 +103,7 @@ async def test_a_repository_returns_under_the_present_name_of_its_owner(tmp_path
             assert again["left_out"] == []
 
         await op.shell.run("group rename acme corp")
-        await op.run("restore", "--accounts")
+        await op.run("restore", "--accounts --yes")
         assert (await op.shell.rest("GET", "/access")).body["records"]["hook:ci"]["repos"] == [
             "corp/*"
         ]

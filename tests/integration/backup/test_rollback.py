@@ -271,7 +271,7 @@ async def test_rights_that_a_rollback_has_lost_are_reported_and_written_back(tmp
         assert (await op.run("backup", "--keep 1"))["removed"] == [1, 2]
 
     async with operator(tmp_path / "other", capsys) as other:
-        for command in ("backup {} --keep 1", "restore {} --accounts"):
+        for command in ("backup {} --keep 1", "restore {} --accounts --yes"):
             await other.shell.run(command.format(f"'{op.backups}'"), code=2)
         assert [file.name for file in op.backups.glob("backups/*")] == ["000003.json"]
 

@@ -49,3 +49,40 @@ async def test_declined_edits_change_nothing(tmp_path, capsys, monkeypatch):
             assert "canceled" in said
         assert (await shell.run("access export")).out == before
         assert len(list(saved.glob("backups/*.json"))) == 2
+
+
+UNNAMED = (
+    "repo protect ada/web main --status lint",
+    "repo job ada/web ci corp web --claim team=web",
+    "user link ada corp B",
+    "repo edit ada/web --no-outpost eu --accept-loss",
+    "repo rename ada/web root/web",
+    "restore {saved} --accounts",
+)
+NAMED = (
+    "repo protect ada/web main --status lint --add",
+    "repo protect ada/web main --off",
+    "repo job ada/web ci --off",
+    "user unlink ada corp",
+    "repo edit ada/web --public",
+)
+
+
+async def test_a_script_needs_consent_only_for_what_it_does_not_name(tmp_path, capsys):
+    issuer = Issuer(name="corp", url="https://login.example.org", audience="gitquorum")
+    saved = tmp_path / "saved"
+    async with site(tmp_path, issuers=(issuer,)) as here, terminal(here, capsys) as shell:
+        await here.account("ada")
+        await here.create("ada/web", {"a": "a"})
+        await shell.run(f"backup {saved}")
+        await shell.run("repo protect ada/web main --status build")
+        await shell.run("repo job ada/web ci corp web --claim env=live")
+        await shell.run("user link ada corp A")
+
+        before = (await shell.run("access export")).out
+        for each in UNNAMED:
+            command = each.format(saved=saved)
+            assert f"gitquorum {command} --yes" in (await shell.run(command, code=2)).err
+        assert (await shell.run("access export")).out == before
+        for command in NAMED:
+            await shell.run(command)

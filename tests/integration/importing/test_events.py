@@ -33,7 +33,7 @@ class Warnings(Recorder):
 
 
 def decline(question):
-    return False
+    raise CommandError("canceled")
 
 
 def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_path):
@@ -55,7 +55,7 @@ def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_pa
         tag("v1", "v1.1", "v1.2", "v1.3", "v2")
 
         with pytest.raises(CommandError, match="canceled"):
-            run(sends_events=decline)
+            run(consent=decline)
         assert get(node.url, "/repos/acme/web").status == 404
         assert run() == [
             f"the webhook release ({TARGET}) will get 6 events, 5 of them for tags",
@@ -63,7 +63,7 @@ def test_an_import_names_the_hooks_that_get_many_tags_and_can_be_declined(tmp_pa
         ]
 
         tag("v3", "v4", "v5")
-        assert run(update=True, sends_events=decline) == []
+        assert run(update=True, consent=decline) == []
 
 
 @pytest.mark.slow

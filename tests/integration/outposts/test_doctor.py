@@ -113,7 +113,7 @@ async def test_the_suggested_command_unblocks_a_removal_after_a_region_is_lost(t
         (found,) = await findings(w, [A])
         assert found.state == "problem"
         assert f"the removal of {WEB}@eu waits" in found.detail
-        command = found.fix.partition("gitquorum ")[2]
+        command = found.fix.partition("gitquorum ")[2] + " --yes"
         assert shlex.split(command)[2] == key
         shell = Terminal(w.site.url(A), w.tokens["ada"], tmp_path, capsys)
         operator = operator_secret(w)

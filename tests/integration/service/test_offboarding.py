@@ -311,7 +311,7 @@ async def test_a_dry_run_of_a_patch_lists_its_changes_and_writes_nothing(world, 
 async def test_a_transfer_lists_the_rights_that_it_changes(world, capsys):
     async with terminal(world, capsys) as shell:
         assert (await ran(shell, "repo rename acme/web acme/shop"))["changes"] == []
-        assert places((await ran(shell, "repo rename acme/shop ada/shop"))["changes"]) >= {
+        assert places((await ran(shell, "repo rename acme/shop ada/shop --yes"))["changes"]) >= {
             ("ada/shop", "owner", ""),
             ("ada/shop", "grants", "bob"),
             ("ada/shop", "tokens", "write"),
@@ -332,7 +332,7 @@ async def test_a_transfer_lists_only_the_hooks_that_its_caller_may_see(world, ca
     await world.edit({"ada": {"tokens": tokens("ada", "all")}})
     await world.edit({"hook:wide": HOOK | {"repos": ["acme/web", "solo/tool"], "owned": True}})
     async with terminal(world, capsys) as shell:
-        said = (await shell.run("repo rename acme/web ada/web", token="ada-all")).out
+        said = (await shell.run("repo rename acme/web ada/web --yes", token="ada-all")).out
         assert "hook:owned: removed" in said
         assert "solo" not in said
         assert world.service.access.state.hook("hook:wide").repos == ("solo/tool",)

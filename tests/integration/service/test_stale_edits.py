@@ -71,7 +71,7 @@ async def test_the_commands_start_over(here, overtake, capsys, tmp_path):
         overtake(
             {WEB: {"jobs": {"ci": {"issuer": "corp", "sub": "other", "claims": {"env": "test"}}}}}
         )
-        await shell.run(f"repo job {WEB} ci corp mine --claim team=web")
+        await shell.run(f"repo job {WEB} ci corp mine --claim team=web --yes")
         assert (await now(here, WEB)).jobs["ci"].claims == {"team": "web"}
 
         (tmp_path / "laptop.pub").write_text(public_line())
@@ -102,7 +102,7 @@ async def test_a_command_keeps_or_names_what_a_second_admin_has_added(here, over
         assert (await now(here, WEB)).protect["HEAD"].statuses == ("build", "lint")
 
         overtake(requiring("lint", "scan"))
-        said = await shell.run(f"repo protect {WEB} HEAD --status lint")
+        said = await shell.run(f"repo protect {WEB} HEAD --status lint --yes")
         assert "stop requiring the status scan" in said.err
 
         job = {"issuer": "corp", "sub": "web", "claims": {"a": "1"}, "may": "read"}

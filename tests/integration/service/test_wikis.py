@@ -113,13 +113,13 @@ async def test_a_wiki_is_renamed_transferred_trashed_and_undeleted_with_its_repo
         await here.create("corp/taken.wiki")
         assert (
             "corp/taken.wiki is in use"
-            in (await shell.run("repo rename acme/shop corp/taken", code=1)).err
+            in (await shell.run("repo rename acme/shop corp/taken --yes", code=1)).err
         )
         assert (
             "shorter name"
-            in (await shell.run(f"repo rename acme/shop corp/{'x' * 98}", code=2)).err
+            in (await shell.run(f"repo rename acme/shop corp/{'x' * 98} --yes", code=2)).err
         )
-        await shell.run("repo rename acme/shop corp/shop")
+        await shell.run("repo rename acme/shop corp/shop --yes")
         assert live(here) == ["corp/shop", "corp/shop.wiki", "corp/taken.wiki"]
         assert not await readable(here, WIKI, "bob-all")
 
@@ -200,7 +200,9 @@ async def test_a_writer_can_create_only_the_wiki_of_its_own_repository(tmp_path,
             assert (
                 "needs admin"
                 in (
-                    await shell.run(f"repo rename {name} acme/lib.wiki", token="eve-all", code=1)
+                    await shell.run(
+                        f"repo rename {name} acme/lib.wiki --yes", token="eve-all", code=1
+                    )
                 ).err
             )
         await shell.run("repo delete eve/mine --yes", token="eve-all")
@@ -223,7 +225,7 @@ async def test_an_admin_is_told_if_a_name_comes_with_the_wiki_of_a_writer(tmp_pa
             "create",
             "fork corp/lib",
             f"import {here.client('corp/lib')}",
-            "rename corp/lib",
+            "rename --yes corp/lib",
             "undelete corp/trashed --as",
         )
         for number, way in enumerate(ways):

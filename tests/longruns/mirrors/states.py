@@ -162,7 +162,7 @@ def transfer(world: World) -> str:
     here.await_current()
 
     stopped[there] = there.refs(old)
-    said = here.cli("repo rename sales/web legal/web").said
+    said = here.cli("repo rename sales/web legal/web --yes").said
     assert "bobs" in said, said
     assert [each["name"] for each in here.mirrors()] == ["owners"]
     project.push()

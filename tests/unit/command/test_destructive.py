@@ -1,5 +1,6 @@
 """No suggested command destroys data.
-Destructive commands prompt in interactive use, but not in scripts."""
+Destructive commands prompt in interactive use. A script needs consent only for what it does not
+name."""
 
 import io
 import os
@@ -34,18 +35,29 @@ def type_on_terminal(monkeypatch, answer):
 @pytest.mark.parametrize("command", ["down --purge", "init --force"])
 @pytest.mark.parametrize(
     ("answer", "flag", "deleted"),
-    [("\n", "", False), ("y\n", "", True), ("", "-y", True), (None, "", True)],
+    [("\n", "", False), ("y\n", "", True), ("", "-y", True)],
 )
 def test_deleting_a_cluster_lists_what_will_be_lost(
     home, monkeypatch, capsys, command, answer, flag, deleted
 ):
     (home.folder / "node-fetch").mkdir()
-    if answer is not None:
-        type_on_terminal(monkeypatch, answer)
+    type_on_terminal(monkeypatch, answer)
     assert main(f"{command} {flag}".split()) == (Exit.OK if deleted else Exit.FAILED)
     assert "1 repository (ada/web)" in capsys.readouterr().err
     assert (home.folder / "node-1/data/ada/web.git").exists() != deleted
     assert (home.folder / "node-fetch").exists()
+
+
+def test_without_a_terminal_consent_is_refused_with_the_command_that_gives_it(
+    home, monkeypatch, capsys
+):
+    monkeypatch.setattr(sys, "stdin", io.StringIO("y\n"))
+    assert main(["init", "--force"]) == Exit.USAGE
+    assert (home.folder / "node-1/data/ada/web.git").exists()
+    printed = capsys.readouterr().err.splitlines()[-1].rpartition(": ")[2]
+    assert printed == "gitquorum init --force --yes"
+    assert main(printed.split()[1:]) == Exit.OK
+    assert not (home.folder / "node-1/data/ada/web.git").exists()
 
 
 def test_a_dry_run_of_a_purge_deletes_nothing(home, capsys):

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from node.client import rest, writes
-from node.client.errors import Exit
+from node.client.errors import CommandError, Exit
 from node.command.cluster import transactions
 from node.command.local.sockets import free_ports
 from node.command.repo import deletion
@@ -101,11 +101,11 @@ def test_delete_prompts_first_and_declining_changes_nothing(server: Server) -> N
     server.answer("GET /repos/alice/project", 200, {"version": 7})
     questions: list[str] = []
 
-    def no(question: str) -> bool:
+    def no(question: str) -> None:
         questions.append(question)
-        return False
+        raise CommandError("canceled")
 
-    with refused(Exit.FAILED, "was not deleted"):
+    with refused(Exit.FAILED, "canceled"):
         deletion.delete(server.url, "alice/project", Recorder(), no)
     (question,) = questions
     assert "alice/project (version 7)" in question

@@ -192,7 +192,9 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
             "repo protect acme HEAD --status build --status lint --status test", token="ada-all"
         )
         await shell.run("repo protect acme HEAD --no-status", token="bob-all", code=3)
-        warned = await shell.run(f"repo protect {WEB} main --status docs --strict --bypass ada")
+        warned = await shell.run(
+            f"repo protect {WEB} main --status docs --strict --bypass ada --yes"
+        )
         assert "the rule of acme for HEAD applies too" in warned.err
         shown = (await shell.run(f"repo protect {WEB}")).out
         assert "docs; strict; bypass: ada" in shown
@@ -254,7 +256,7 @@ async def test_an_option_changes_only_the_setting_that_it_names(tmp_path, capsys
         await furnished(here, {})
 
         async def after(options):
-            said = await shell.run(f"repo protect {WEB} main {options}")
+            said = await shell.run(f"repo protect {WEB} main {options} --yes")
             rule = here.service.access.state.named(WEB).protect[MAIN]
             return rule.statuses, rule.strict, rule.bypass, "still exempts ada" in said.err
 

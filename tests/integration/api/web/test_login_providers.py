@@ -181,7 +181,7 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
             "there is no link to 00u1" in (await admin.run("user unlink bob corp 00u1", code=3)).err
         )
 
-        replaced = await admin.run("user link bob corp new")
+        replaced = await admin.run("user link bob corp new --yes")
         assert await git_account(it, **known[-1]) == ""
         for command in re.findall("run: gitquorum (.*)", replaced.out):
             await admin.run(command)

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from node.access.edit import merged
 from node.client import records
-from node.client.errors import CommandError, Exit
+from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.client.patches import difference
 from node.client.records import change
 from node.client.rest import NodeSilent, acting_with
@@ -126,14 +126,18 @@ def test_an_invalid_name_is_refused_before_any_request(
     assert not node.asked
 
 
-def agree(question: str) -> bool:
-    return True
+def agree(question: str) -> None:
+    pass
+
+
+def without_terminal(question: str) -> None:
+    raise ConsentNeeded(question)
 
 
 def test_disabling_a_user_lists_tokens_that_the_user_may_know(
     node: AccessNode, capsys: Capture
 ) -> None:
-    offboarding.disable(node.url, "bob", Output(), Choices(), lambda _: None, agree)
+    offboarding.disable(node.url, "bob", Output(), Choices(), agree, agree)
     assert node.record("bob")["disabled"]
     said = capsys.readouterr().out
     assert all(words in said.splitlines()[0] for words in ("bob is locked out", "10 s"))
@@ -181,8 +185,8 @@ def test_a_new_secret_is_shown_even_if_the_node_stops_responding(
 def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
     node: AccessNode,
 ) -> None:
-    with refused(Exit.FAILED, "bob was not removed"):
-        offboarding.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: False)
+    with refused(Exit.USAGE, "Remove the .* bob"):
+        offboarding.remove_user(node.url, "bob", Recorder(), Choices(), without_terminal)
     assert node.record("bob")["kind"] == "user"
     offboarding.remove_user(node.url, "bob", Recorder(), Choices(), lambda question: True)
     with refused(Exit.USAGE, "never used again"):
@@ -192,7 +196,7 @@ def test_removing_a_user_requires_confirmation_and_the_name_is_never_reused(
 def test_the_user_list_includes_all_pages_and_the_details_of_each_user(
     node: AccessNode, capsys: Capture
 ) -> None:
-    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None, agree)
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), agree, agree)
     capsys.readouterr()
     users.show_list(node.url, Output())
     rows = [line.split() for line in capsys.readouterr().out.splitlines()]
@@ -592,7 +596,7 @@ def test_an_import_restores_what_was_exported(
     file.write_text(capsys.readouterr().out)
     assert transfer.import_(node.url, file, Recorder(), yes=True) == {}
     before = {name: node.record(name) for name in WORLD}
-    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), lambda _: None, agree)
+    offboarding.disable(node.url, "bob", Recorder(as_json=True), Choices(), agree, agree)
     revocations.revoke_all(node.url, "alice/project", Recorder(), agree)
     users.add(node.url, "eve", Recorder(as_json=True), admin=True)
     capsys.readouterr()
@@ -645,7 +649,7 @@ def test_an_import_skips_accounts_and_repositories_that_no_longer_exist(
 def test_importing_an_invalid_file_changes_nothing(
     node: AccessNode, tmp_path: Path, mistake: dict[str, Any], yes: bool
 ) -> None:
-    offboarding.disable(node.url, "bob", Recorder(), Choices(), lambda _: None, agree)
+    offboarding.disable(node.url, "bob", Recorder(), Choices(), agree, agree)
     (tmp_path / "file").write_text(json.dumps(WORLD | mistake))
     with refused(Exit.USAGE, "nothing was changed: .*(disabeld|bbo)"):
         transfer.import_(node.url, tmp_path / "file", Recorder(), yes=yes)

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field, replace
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -477,13 +478,13 @@ def test_a_drill_needs_three_nodes_and_a_confirmation(monkeypatch: pytest.Monkey
         )
     monkeypatch.setattr(drill, "_check_well", lambda targets, timeout_s: None)
     monkeypatch.setattr(drill, "why_not", lambda kind, target: "")
-    with pytest.raises(CommandError, match="nothing was done"):
+    with pytest.raises(CommandError, match="canceled"):
         drill.drill(
             Home(Path("/nonexistent/drill")),
             (*OTHERS, *OTHERS),
             drill.Plan(),
             Recorder(),
-            lambda question: False,
+            Mock(side_effect=CommandError("canceled")),
         )
 
 
