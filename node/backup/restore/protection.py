@@ -1,5 +1,5 @@
 """Restores the repository settings that grant no access: branch protection, the archived flag, the
-description, the topics, and the settings for large files.
+description, the topics, the settings for large files, and what an import has written.
 
 These settings may forbid the restore's own pushes, so they are written after the refs. Until then,
 an interim record reserves the protected refs for admins. If the restore is interrupted, the next
@@ -36,12 +36,17 @@ def unfinished_restore(
 
 
 def drop_unsupported_markers(source: Source, saved: Mapping[str, ShownRecord]) -> None:
-    """Removes the ``unfinished`` field from saved records if the cluster's level is too low.
-    The interim rules and the description stay."""
-    marked = [record for record in saved.values() if "unfinished" in record]
-    if marked and not Feature.UNFINISHED_RUNS.allowed_at(source.level()):
-        for record in marked:
-            del record["unfinished"]
+    """Removes the fields ``unfinished`` and ``imported`` from saved records if the cluster's level
+    is too low. The rules and the description stay."""
+    marked = [record for record in saved.values() if "unfinished" in record or "imported" in record]
+    if not marked:
+        return
+    level = source.level()
+    for record in marked:
+        if not Feature.UNFINISHED_RUNS.allowed_at(level):
+            record.pop("unfinished", None)
+        if not Feature.IMPORTED_SETTINGS.allowed_at(level):
+            record.pop("imported", None)
 
 
 def other_run(record: ShownRecord, digest: str) -> ShownRun | None:
@@ -164,4 +169,5 @@ def _restrictions(record: ShownRecord, names: Collection[str]) -> ShownRecord:
         archive_lfs=record.get("archive_lfs", False),
         lost_files=record.get("lost_files", []),
         protect=rules,
+        imported=record.get("imported", {}),
     )

@@ -13,6 +13,7 @@ from node.command.options import ClientUrl, Confirm, Consent, NodeUrl, never_ask
 from node.command.output import Output
 from node.command.previews import review
 from node.command.repo.import_summary import as_json, as_text, show_losses
+from node.command.termination import ending_like_ctrl_c
 from node.common.text.wording import left_out_lines
 from node.importing import Job, import_all, import_repository, preview_all, pruned_refs
 
@@ -175,14 +176,16 @@ def import_(
         preview.check()
         return result
     if all_:
-        outcome = import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
+        with ending_like_ctrl_c():
+            outcome = import_all(url, job, output, jobs=jobs or JOBS, exclude=exclude or ())
         result = as_json(outcome)
         output.result(result, as_text(outcome.moves, result))
         outcome.check()
         return result
     if dry_run:
         return show_losses({name: pruned_refs(url, job, output)}, output)
-    report = import_repository(url, job, output)
+    with ending_like_ctrl_c():  # the import must remove its exemptions from the rules
+        report = import_repository(url, job, output)
     advice = (
         [f"clone it with: git clone {clone_url(client_url or url, name)}"] if report.created else []
     )

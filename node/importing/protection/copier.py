@@ -6,7 +6,7 @@ imports as to any push. No import deletes a rule.
 
 The source has already applied its rules to the commits that arrive. So while an import writes refs,
 the imported rules that are in its way exempt the importing account. Both edits appear in the access
-log. If the command is killed between them, its next run removes the exemption.
+log. After SIGKILL or a crash between them, the next run removes the exemption.
 """
 
 from collections.abc import Callable, Collection, Iterator, Mapping

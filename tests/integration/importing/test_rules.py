@@ -131,6 +131,19 @@ async def test_an_update_does_not_pass_a_rule_that_an_admin_has_changed(hosted):
         assert await rules(move) == {MAIN: REVIEWED | {"push": []}}
 
 
+async def test_a_rule_that_an_admin_has_removed_stays_removed_after_a_restore(hosted, tmp_path):
+    async with hosted() as move:
+        move.add("web")
+        protect(move, required_approvals=2)
+        await move.run()
+        await move.shell.run("repo protect acme/web main --off --yes")
+        await move.shell.run(f"backup {tmp_path}/saved")
+        await move.shell.run("repo delete acme/web --permanent --yes")
+        await move.shell.run(f"restore {tmp_path}/saved --only acme/web")
+        await move.run("--update")
+        assert await rules(move) == {}
+
+
 async def test_no_exemption_outlasts_a_failure_or_the_run_after_a_kill(hosted, monkeypatch):
     async with hosted() as move:
         work = move.add("web")
