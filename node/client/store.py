@@ -22,6 +22,7 @@ from node.client.urls import is_loopback
 from node.common.platform.users import config_folder
 from node.common.text.files import read_json, read_text
 from node.storage.files import write_private_text
+from node.storage.gitignore import ignore_folder
 
 
 @dataclass(frozen=True, slots=True)
@@ -85,6 +86,7 @@ def save(login: Login, user: str, token: str, ca: str) -> None:
     """Saves the login and makes it the default.
     Any existing login with one of the same URLs is replaced."""
     folder().mkdir(mode=0o700, parents=True, exist_ok=True)
+    ignore_folder(folder())  # many people keep their home folder's settings in git
     write_private_text(login.credential_file, f"username={user}\npassword={token}\n")
     if ca:
         write_private_text(login.ca_file, ca)

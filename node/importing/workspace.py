@@ -19,6 +19,7 @@ from node.client.errors import CommandError
 from node.common.platform.locks import holding
 from node.common.platform.users import cache_folder, user_id
 from node.storage.files import remove_tree
+from node.storage.gitignore import ignore_folder
 
 
 @dataclass(slots=True)
@@ -70,4 +71,5 @@ def _private(path: Path) -> Path:
             "or set TMPDIR and XDG_CACHE_HOME"
         )
     path.chmod(0o700)
+    ignore_folder(path)
     return path.absolute()

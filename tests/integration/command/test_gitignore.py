@@ -6,6 +6,8 @@ from pathlib import Path
 import pytest
 
 from node.__main__ import main
+from node.client import store
+from node.importing.workspace import workspace
 from tests.support.cluster.harness import Work
 from tests.support.in_process.site import site
 from tests.support.in_process.terminal import terminal
@@ -112,3 +114,13 @@ async def test_backups_and_exports_are_not_staged(work, tmp_path, capsys):
         for line in (*lines, "repo export --id acme/web by-id.git"):
             await shell.run(line)
         assert staged(work) == []
+
+
+def test_a_home_folder_in_git_stages_no_login_and_no_imported_copy(work, monkeypatch):
+    monkeypatch.setenv("XDG_CONFIG_HOME", str(work.path / ".config"))
+    monkeypatch.setenv("XDG_CACHE_HOME", str(work.path / ".cache"))
+    store.save(store.Login(("https://127.0.0.1:8443",)), "ada", "gqt_secret", "")
+    with workspace("source.git", "acme/web", lasting=True) as folder:
+        (folder.path / "pack").write_text("private")
+    assert {path.name for path in work.path.iterdir()} >= {".config", ".cache"}
+    assert work.git("status", "--porcelain").out == ""
