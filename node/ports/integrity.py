@@ -93,6 +93,12 @@ class JournalIntegrity(Protocol):
 
     async def keep_rotation_place(self, place: HistoryPlace) -> None: ...
 
+    async def are_forks_checked(self) -> bool:
+        """Whether ``note_forks_checked`` was ever called for this journal."""
+        ...
+
+    async def note_forks_checked(self) -> None: ...
+
     async def verify_database(self, rest_s: float, whole_bytes_max: float = math.inf) -> str:
         """Runs SQLite's check of the file, with pauses of ``rest_s``. Returns the first problem, or
         an empty string. In a file above ``whole_bytes_max``, it checks only the live data, unless

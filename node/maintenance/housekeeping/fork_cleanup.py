@@ -5,7 +5,6 @@ requests and draft releases. An ordinary garbage collection removes those. It ke
 reflog, as any other does.
 """
 
-from collections.abc import AsyncIterator
 from contextlib import suppress
 from itertools import takewhile
 
@@ -22,6 +21,7 @@ from node.maintenance.housekeeping.gc_roots import (
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
+from node.ports.journal import Journal
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Digest, Oid, RepoId
 from node.protocol.model.lfs import FILES_PER_REQUEST_MAX, LfsUpdate
@@ -29,16 +29,23 @@ from node.protocol.model.names import NODE_PREFIXES
 from node.protocol.model.register import Register
 from node.replica.parts import Environment, Storage
 
-REPOSITORIES_PAGE = 256
-
 
 def forked_roots(parent: Register) -> set[Oid]:
     """Returns the values of the refs that a fork copies."""
     return {ref.oid for name, ref in parent.refs.items() if not name.startswith(NODE_PREFIXES)}
 
 
+async def parent_of(journal: Journal, register: Register) -> str:
+    """Returns the ID of a fork's parent. It is empty for any other repository, and while this node
+    lacks the first change."""
+    with suppress(NodeError):
+        first = await history_page(journal, register, register.deleted_at_version, 1)
+        return first[0].change.requests[0].parent
+    return ""
+
+
 class ForkCleanup:
-    """Finds and cleans this node's forks."""
+    """Cleans this node's forks."""
 
     def __init__(
         self,
@@ -54,30 +61,10 @@ class ForkCleanup:
         self._replacing = replacing
         self._collector = collector
 
-    async def forks(self) -> AsyncIterator[RepoId]:
-        """Yields the forks in the journal. It skips damaged records, which the scrub reports."""
-        after = ""
-        with suppress(NodeError):
-            while page := await self._storage.journal.repositories(after, REPOSITORIES_PAGE):
-                for register in page:
-                    if await self.parent_of(register):
-                        yield register.repository
-                after = page[-1].repository
-
-    async def parent_of(self, register: Register) -> str:
-        """Returns the ID of a fork's parent. It is empty for any other repository, and while this
-        node lacks the first change."""
-        with suppress(NodeError):
-            first = await history_page(
-                self._storage.journal, register, register.deleted_at_version, 1
-            )
-            return first[0].change.requests[0].parent
-        return ""
-
     async def clean(self, register: Register) -> None:
         """Begins a garbage collection, or drops large files, if the fork needs that.
         Raises ``NodeError``."""
-        parent = await self.parent_of(register)
+        parent = await parent_of(self._storage.journal, register)
         if not parent or register.marked_packs:
             return
         fork = await self._replacing.newest_on_disk(register)

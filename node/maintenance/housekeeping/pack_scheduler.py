@@ -1,7 +1,7 @@
 """Decides when this node repacks a repository (``repack.py``) or collects its garbage
 (``garbage_collection.py``), and when it checks for obsolete packs and renews its indexes
-(``obsolete_packs.py``). It also has each fork checked (``fork_cleanup.py``), after a start and
-after a thorough scrub.
+(``obsolete_packs.py``). It also has each fork checked (``fork_cleanup.py``), after an upgrade
+(``fork_search.py``) and after a thorough scrub.
 
 Applied changes and the scrub trigger the work. The node that decided the triggering change runs the
 job. If it does not, the others step in much later, one by one. A node runs one job at a time, and
@@ -20,7 +20,8 @@ from node.common.backoff import Backoff
 from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
 from node.common.tasks import Tasks
-from node.maintenance.housekeeping.fork_cleanup import ForkCleanup
+from node.maintenance.housekeeping.fork_cleanup import ForkCleanup, parent_of
+from node.maintenance.housekeeping.fork_search import REPOSITORIES_PAGE, ForkSearch
 from node.maintenance.housekeeping.garbage_collection import GarbageCollector
 from node.maintenance.housekeeping.obsolete_packs import ObsoletePackRemoval, RemovalDeferred
 from node.maintenance.housekeeping.pack_replacement import Interrupted, PackReplacement
@@ -99,6 +100,7 @@ class PackScheduler:
         self._repack_job = RepackJob(env.clock, replacing)
         self.collector = GarbageCollector(env, storage, cluster.peers, replacing)
         self._fork_cleanup = ForkCleanup(env, storage, cluster.peers, replacing, self.collector)
+        self._fork_search = ForkSearch(storage.journal)
         self._tasks = tasks
         config = env.config
         obsolete_packs = storage.store.obsolete_packs
@@ -130,11 +132,11 @@ class PackScheduler:
         moves.wanted = self._removal is not None
         if self._removal is not None:
             await self._resume(self._removal)
-            async for fork in self._fork_cleanup.forks():
-                self._forks[fork] = _Plan(self._env.clock.now(), quiet=False)
+            await self._fork_search.begin()
         while self._removal is not None:
             planned = self._plans or self._collections or self._suggested or self._obsolete_at
-            if not (planned or self._forks or self._rounds or self._working):
+            cleans_forks = self._forks or self._fork_search.is_running
+            if not (planned or cleans_forks or self._rounds or self._working):
                 await moves.wait()
             await asyncio.sleep(TICK_S)
             taken = moves.drain()
@@ -147,6 +149,7 @@ class PackScheduler:
                 await self._plan_cleanup(move)
                 await self._plan_removal(move, self._removal)
             if self._replicas.open:
+                await self._search_forks()
                 self._begin(self._removal)
 
     async def _resume(self, removal: ObsoletePackRemoval) -> None:
@@ -247,8 +250,16 @@ class PackScheduler:
             if preferred(repository, register.voters, alive) == self._env.config.me:
                 self._suggested[repository] = _Plan(now, quiet=False)
 
+    async def _search_forks(self) -> None:
+        search = self._fork_search
+        if not search.is_exhausted and len(self._forks) + REPOSITORIES_PAGE <= PLANS_MAX:
+            for fork in await search.next_page():
+                self._forks[fork] = _Plan(self._env.clock.now(), quiet=False)
+        if search.is_running and search.is_exhausted and not self._forks:
+            await search.finish()
+
     async def _plan_cleanup(self, move: DirtyEntry) -> None:
-        if move.walked and await self._fork_cleanup.parent_of(move.register):
+        if move.walked and await parent_of(self._storage.journal, move.register):
             self._forks[move.register.repository] = _Plan(self._env.clock.now(), quiet=False)
 
     async def _renew_copies(self) -> None:

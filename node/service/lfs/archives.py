@@ -86,17 +86,15 @@ class LargeFileArchives:
             nonlocal relatives
             if not large_files:
                 return None
+            if name in register.files:
+                return register.files[name].file
             # Read the relatives only once: each read needs a majority.
-            if name not in register.files and relatives is None:
+            if relatives is None:
                 relatives = await self._files.relatives.all_readable(register, by)
-            return next(
-                (
-                    each.files[name].file
-                    for each in (register, *(relatives or ()))
-                    if name in each.files
-                ),
-                None,
-            )
+            for relative in relatives:
+                if found := await self._files.relatives.among(relative, [name], by):
+                    return found[name]
+            return None
 
         writer = (
             ZipWriter(level) if form == "zip" else TarWriter(level if form == "tar.gz" else None)

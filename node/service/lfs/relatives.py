@@ -52,7 +52,7 @@ class Relatives:
         """Looks up each name in the repository, and then in related repositories readable by the
         client. The caller has checked read access to the repository itself. Unavailable
         repositories are skipped."""
-        found = await self._among(register, names, by)
+        found = await self.among(register, names, by)
         wanted = set(names) - found.keys()
         if wanted:
             with suppress(TimeoutError):
@@ -61,13 +61,13 @@ class Relatives:
                     aclosing(self._readable(register, by)) as relatives,
                 ):
                     async for relative in relatives:
-                        found |= await self._among(relative, wanted, by)
+                        found |= await self.among(relative, wanted, by)
                         wanted = wanted - found.keys()
                         if not wanted:
                             break
         return found
 
-    async def _among(
+    async def among(
         self, register: Register, names: Collection[Digest], by: Credential
     ) -> dict[Digest, LargeFile]:
         """Returns those of the files that this repository lists, and that the client may read."""

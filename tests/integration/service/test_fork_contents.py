@@ -1,10 +1,12 @@
 """A fork holds only what its own refs reach or have reached."""
 
+import gzip
 from contextlib import asynccontextmanager
 
 import pytest
 
-from node.maintenance.housekeeping import pack_scheduler
+from node.maintenance.housekeeping import fork_search, pack_scheduler
+from node.maintenance.housekeeping.fork_cleanup import ForkCleanup
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.service.repositories.fork import Forks
@@ -12,6 +14,7 @@ from node.storage.git.packs import repacker
 from tests.support.github import WEB, file
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, B, C
+from tests.support.in_process.site import site
 from tests.support.pulls import team
 from tests.support.secrets_by_id import release, store
 from tests.support.values.lfs import file_of, pointer
@@ -54,6 +57,7 @@ async def old_fork(here, monkeypatch):
     with monkeypatch.context() as patched:
         patched.setattr(Forks, "_without_surplus", everything)
         await fork(here)
+    here.cluster[A].journal.integrity.forks_checked = False
 
 
 async def objects_of(here, node=A):
@@ -117,3 +121,40 @@ async def test_an_asset_that_an_earlier_collection_has_kept_is_dropped_too(tmp_p
         replica = await here.cluster[A].replica(FORK)
         await until(lambda: replica.register.dropped, 60, 0.02)
         assert set(replica.register.files) == KEPT_FILES
+
+
+async def test_a_node_checks_its_forks_only_until_it_has_finished_once(tmp_path, monkeypatch):
+    checked = []
+    clean = ForkCleanup.clean
+
+    async def counted(self, register):
+        checked.append(register.repository)
+        await clean(self, register)
+
+    monkeypatch.setattr(ForkCleanup, "clean", counted)
+    monkeypatch.setattr(fork_search, "REPOSITORIES_PAGE", 1)
+    async with team(tmp_path) as them:
+        here = them.site
+        await old_fork(here, monkeypatch)
+        await here.restart(A)
+        await until(lambda: here.cluster[A].journal.integrity.forks_checked, 60, 0.02)
+        assert checked == [FORK.key]
+
+        search = fork_search.ForkSearch(here.cluster[A].journal)
+        await search.begin()
+        assert not search.is_running
+
+
+async def test_an_archive_takes_no_withheld_file_from_a_relative(tmp_path):
+    async with site(tmp_path) as here:
+        ada = await here.account("ada", admin=True)
+        eve = await here.account("guest")
+        first = await here.create(WEB, {"file": "text"})
+        await here.commit(WEB, {"asset": pointer(b"unreleased")})
+        await fork(here)
+        await here.commit(WEB, {"file": "other text"}, onto=first)
+        await store(here, b"unreleased")
+        await here.edit({WEB: {"public": True}, str(FORK): {"public": True, "archive_lfs": True}})
+        path = f"/{FORK}/archive/main.tar.gz"
+        assert b"unreleased" in gzip.decompress((await ada.get(path)).body)
+        assert b"unreleased" not in gzip.decompress((await eve.get(path)).body)

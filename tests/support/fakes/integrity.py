@@ -39,6 +39,7 @@ class MemoryIntegrity:
         self.repaired: list[DamagedPart] = []
         self.untouched = False
         self.place = HistoryPlace()
+        self.forks_checked = False
         self.torn = ""
         """The simulated SQLite corruption message for the file.
         Rewriting the file clears the message."""
@@ -102,6 +103,12 @@ class MemoryIntegrity:
 
     async def keep_rotation_place(self, place: HistoryPlace) -> None:
         self.place = place
+
+    async def are_forks_checked(self) -> bool:
+        return self.forks_checked
+
+    async def note_forks_checked(self) -> None:
+        self.forks_checked = True
 
     async def verify_database(self, rest_s: float, whole_bytes_max: float = math.inf) -> str:
         found = (d.detail for d in self._journal.damages if d.part is DamagedPart.DATABASE)

@@ -6,23 +6,28 @@ Each query uses a new connection (``uncached_reads.py``). Writes go through the 
 
 import asyncio
 import math
+import os
 import sqlite3
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from typing import Any, TypeVar
 
-from node.ports.errors import DamagedPart, JournalDamaged
+from node.ports.errors import DamagedPart, JournalDamaged, StorageError
 from node.ports.integrity import HistoryPlace, NamedFiles
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import HistoryEntry, InlinePack
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest, Position, RepoId
 from node.protocol.model.register import Register
+from node.storage.files import write_private_text
 from node.storage.journal.integrity import repair, rotation_file, verify
 from node.storage.journal.integrity.rebuild import rebuild
 from node.storage.journal.integrity.uncached_reads import FreshReads
 from node.storage.journal.startup.scope import Scope, clear_suspect
 from node.storage.journal.tables import compaction, named_files
+
+FORKS_CHECKED = "forks-checked"
+"""An empty file beside the journal. If it is lost, the node only repeats the check."""
 
 T = TypeVar("T")
 
@@ -102,6 +107,15 @@ class SqliteIntegrity:
 
     async def keep_rotation_place(self, place: HistoryPlace) -> None:
         await asyncio.to_thread(rotation_file.save, self._path.parent, place)
+
+    async def are_forks_checked(self) -> bool:
+        return await asyncio.to_thread(os.path.exists, self._path.with_name(FORKS_CHECKED))
+
+    async def note_forks_checked(self) -> None:
+        try:
+            await asyncio.to_thread(write_private_text, self._path.with_name(FORKS_CHECKED), b"")
+        except OSError as error:
+            raise StorageError(f"{FORKS_CHECKED} cannot be written: {error.strerror}") from error
 
     async def _check(self, question: Callable[[sqlite3.Connection], T]) -> T:
         try:
