@@ -117,9 +117,9 @@ async def commit_of(req: ApiRequest, word: str) -> str:
 
 async def _is_known_commit(req: ApiRequest, oid: str) -> bool:
     """Whether the commit has a status or is the tip of a branch.
-    This check covers most commits and needs no worker."""
+    This check covers most commits and needs no worker. A withheld commit is not known."""
     if await statuses.has_statuses(req.service.metadata, req.register, oid):
-        return True
+        return not await req.service.published.withheld(req.register, req.by, [oid])
     refs = req.register.refs
     return len(refs) <= INLINE_MAX and any(
         ref.oid == oid and name.startswith("refs/heads/") for name, ref in refs.items()

@@ -18,10 +18,14 @@ _PLACEHOLDER = re.compile(rb"<!--(status|statuses) ([0-9a-f]+)-->")
 async def with_statuses(req: PageRequest, html: bytes) -> bytes:
     """Fills in the status placeholders.
     If the statuses cannot be read, the page is shown without them."""
-    commits = {oid.decode() for _, oid in _PLACEHOLDER.findall(html)}
+    placeholders = _PLACEHOLDER.findall(html)
+    commits = {oid.decode() for _, oid in placeholders}
     if not commits:
         return html
+    # A pull request's table names its head, which no worker has had to read.
+    tables = {oid.decode() for kind, oid in placeholders if kind == b"statuses"}
     try:
+        commits -= await req.service.published.withheld(req.register, req.by, tables)
         found = await of_commits(req.service.metadata, req.register, commits)
     except NodeError:
         found = {}

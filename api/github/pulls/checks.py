@@ -21,6 +21,8 @@ async def show(req: ApiRequest) -> Response:
         rules = covering(access.state, register.repository, register.head, register.refs, base)
 
     commit = commit_in(req.query("sha") or None)
+    if commit and await req.service.published.withheld(register, req.by, [commit]):
+        commit = None
     found = await statuses.of_commits(req.service.metadata, register, [commit] if commit else [])
     summary = Summarizer(access, register.repository)(found[commit] if commit else ())
     checks = checks_of(summary, rules)

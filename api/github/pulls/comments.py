@@ -82,6 +82,7 @@ async def all_of(req: ApiRequest, stored: Stored, kind: Kind) -> list[Comment]:
 async def shown(req: ApiRequest, pull: Pull, comments: Sequence[Comment]) -> list[Json]:
     """Describes comments of one kind."""
     shape = shapes.of(req)
+    comments = await req.service.published.readable(req.register, req.by, comments)
     anchors = list(dict.fromkeys(each.anchor for each in comments if each.anchor))
     if not anchors:
         return [shape.conversation_comment(pull, each) for each in comments]

@@ -86,7 +86,7 @@ async def threads_of(
     """Groups the comments on lines, and follows them to ``diff``, or else to the present diff."""
     groups: dict[int, list[Comment]] = {}
     anchors: dict[int, Anchor] = {}
-    for comment in comments:
+    for comment in await req.service.published.readable(req.register, req.by, comments):
         if comment.anchor:
             groups.setdefault(comment.thread, []).append(comment)
             anchors[comment.thread] = comment.anchor

@@ -11,8 +11,10 @@ clone therefore survives a force push between two of its requests.
 """
 
 import asyncio
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol
+
+from msgspec.structs import replace
 
 from node.access.rules import Credential
 from node.common.bounded_dict import LruCache
@@ -23,6 +25,7 @@ from node.protocol.model.ids import Digest, Oid, Position, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
+from node.pulls.records import Comment
 from node.service.access.authorizer import Access
 from node.service.read.contents import RepositoryContents
 
@@ -87,6 +90,15 @@ class PublishedObjects:
             return set()
         verdicts = await self._verdicts(register, names)
         return {name for name, is_published in verdicts.items() if not is_published}
+
+    async def readable(
+        self, register: Register, by: Credential, comments: Sequence[Comment]
+    ) -> Sequence[Comment]:
+        """Returns the comments, without the lines that they quote from withheld commits."""
+        anchors = {each.anchor for each in comments if each.anchor}
+        commits = {oid for each in anchors for oid in (each.fork, each.head) if oid}
+        withheld = await self.withheld(register, by, commits)
+        return [_unquoted(each, withheld) for each in comments]
 
     async def withheld_files(
         self, register: Register, by: Credential, files: Collection[LargeFile]
@@ -170,6 +182,13 @@ class PublishedObjects:
     def _key(self, register: Register) -> tuple[RepoId, int, object]:
         """Any change of the access records may have made the repository private for a while."""
         return register.repository, register.deleted_at_version, self._access.revision
+
+
+def _unquoted(comment: Comment, commits: set[str]) -> Comment:
+    anchor = comment.anchor
+    if anchor is None or commits.isdisjoint((anchor.fork, anchor.head)):
+        return comment
+    return replace(comment, anchor=replace(anchor, hunk=""))
 
 
 def _tips_of(register: Register) -> frozenset[Oid]:

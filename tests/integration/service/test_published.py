@@ -236,3 +236,46 @@ async def test_publishing_reveals_no_head_that_had_left_its_branch_before(tmp_pa
             assert not await fetches(guest, head)
             await them.rita("GET", f"pulls/{number}/files", None, 200)
             await guest("GET", f"pulls/{number}/files", None, 404)
+
+
+async def test_a_guest_reads_no_line_or_status_of_a_removed_commit(tmp_path):
+    async with team(tmp_path) as them:
+        here = them.site
+        eve = await here.account("guest")
+        member = await here.account("root", admin=True)
+        heads = {}
+        for branch, content in (("kept", "harmless\n"), ("gone", "secret\n")):
+            number = await them.propose(branch, content=content)
+            heads[branch] = head = await them.tip(branch)
+            comment = {"body": "why?", "commit_id": head, "path": branch, "line": 1}
+            made = (await them.bob("POST", f"pulls/{number}/comments", comment, 201)).json
+            status = {"state": "failure", "description": content.strip()}
+            await them.bob("POST", f"statuses/{head}", status, 201)
+        await them.bob("PATCH", "pulls/2", {"state": "closed"})
+        await them.bob("DELETE", "git/refs/heads/gone")
+        await here.edit({WEB: {"public": True}})
+
+        async def read(visitor, path):
+            return (await visitor.get(path, Authorization=f"token {visitor.token}")).body
+
+        telling = [
+            f"/{WEB}/pull/2",
+            f"/{WEB}/pull/2/files",
+            f"{API}/pulls/2/comments",
+            f"{API}/pulls/comments/{made['id']}",
+            f"{API}/commits/{heads['gone']}/statuses",
+            f"{API}/commits/{heads['gone']}/status",
+        ]
+        for path in telling:
+            assert b"secret" in await read(member, path), path
+        others = [f"/{WEB}/pull/2{end}" for end in ("/commits", ".diff", ".patch")]
+        others += [f"{API}/pulls/2{end}" for end in ("", "/commits", "/files", "/reviews")]
+        for path in (*telling, *others, f"/{WEB}/pulls?state=closed"):
+            assert b"secret" not in await read(eve, path), path
+
+        guest = Api(here, token=eve.token)
+        reply = await guest("POST", f"pulls/2/comments/{made['id']}/replies", {"body": "x"}, 201)
+        assert reply.json["diff_hunk"] == ""
+        assert "why?" in await eve.reads(f"/{WEB}/pull/2")
+        for path in (f"/{WEB}/pull/1", f"{API}/pulls/1/comments", f"{API}/commits/kept/status"):
+            assert b"harmless" in await read(eve, path), path
