@@ -41,6 +41,7 @@ from node.client.sending.local import LocalRepository
 from node.common.text.printable import printable
 from node.exporting import bare
 from node.exporting.folder import MirrorFolder, opened
+from node.exporting.identity import Identified, identity_of
 from node.exporting.large_files import Downloads, Lack, committed_files
 from node.exporting.pulls import save_pulls
 from node.exporting.releases import list_releases, save_releases
@@ -94,11 +95,7 @@ class _Permissions(TypedDict):
     admin: bool
 
 
-class _Described(TypedDict):
-    """A repository in GitHub's API."""
-
-    id: int
-    created_at: str
+class _Described(Identified):
     permissions: _Permissions
 
 
@@ -188,7 +185,7 @@ def _save(
         raise CommandError(f"it is incomplete, because '{command}' has not finished writing it")
     repository = repository_name(stored["repo_id"])
     described = _describe(url, repository)
-    identity = _identity(described)
+    identity = identity_of(described)
 
     # The header also keeps the requests away from outposts, which may lag.
     headers = {**authorization(url), **LINEARIZABLE}
@@ -218,7 +215,7 @@ def _save(
     unlisted = 0 if is_admin else max(stored_count - downloads.uploaded_count, 0)
 
     # A node answers for the files of a deleted repository as if they had never been uploaded.
-    if _identity(_describe(url, repository)) != identity:
+    if identity_of(_describe(url, repository)) != identity:
         raise CommandError("another repository has taken its name while it was being saved")
     return Saved(
         repo_id=str(repository),
@@ -235,9 +232,3 @@ def _save(
 
 def _describe(url: str, repository: RepositoryName) -> _Described:
     return get(url, f"/api/v3{path_of(repository)}").require("it cannot be read", _Described)
-
-
-def _identity(described: _Described) -> str:
-    """The ID survives a rename. It is not enough, because an erased repository's ID is reused.
-    A node that lacks the start of the history reports another time, and so causes a new clone."""
-    return f"{described['id']} {described['created_at']}"

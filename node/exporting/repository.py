@@ -10,7 +10,7 @@ from node.client.progress import Reporter
 from node.client.repositories import path_of
 from node.client.rest import LOCAL, authorization, get
 from node.client.sending.local import LocalRepository
-from node.exporting import bare
+from node.exporting import bare, identity
 from node.exporting.large_files import Downloads, Lack, committed_files
 from node.exporting.pulls import save_pulls
 from node.exporting.releases import list_releases, save_releases
@@ -36,11 +36,13 @@ def export_repository(
     new = not target.exists() or (target.is_dir() and not any(target.iterdir()))
     if new:
         bare.clone(source, target)
+        identity.bind(url, copy, repository, new=True, local=local)
     else:
         if not bare.is_mirror(url, copy, repository, local=local):
             raise CommandError(
                 f"{target} exists and is not a mirror of {repository}: choose another folder"
             )
+        identity.bind(url, copy, repository, new=False, local=local)
         found = get(url, path_of(repository), local=local)
         if found.ok:
             bare.follow_format(copy, found.body_as(Repository))
