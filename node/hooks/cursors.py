@@ -14,7 +14,7 @@ import structlog
 
 from node.ports.errors import StorageError
 from node.ports.hooks import Checkpoint, CursorFile, CursorKey
-from node.protocol.messages import HookCursor
+from node.protocol.messages import UNSET, HookCursor, MirrorProgress
 
 PRUNED_MAX = 1000
 """The number of hooks that one call of ``prune`` examines."""
@@ -45,7 +45,7 @@ class Cursors:
             return [*stored, *self._unsaved.values()]
 
     async def merge(self, cursors: Collection[HookCursor]) -> list[HookCursor]:
-        """Returns the cursors that have advanced."""
+        """Returns the cursors that have advanced to another version."""
         async with self._turn:
             known = await self._read([key_of(cursor) for cursor in cursors])
             risen = []
@@ -53,8 +53,9 @@ class Cursors:
                 key = key_of(cursor)
                 new = higher(known[key], cursor)
                 if new != known[key]:
+                    if (new.taken, new.seen) != (known[key].taken, known[key].seen):
+                        risen.append(new)
                     self._unsaved[key] = known[key] = new
-                    risen.append(new)
             return risen
 
     async def save(self) -> None:
@@ -113,6 +114,11 @@ def key_of(cursor: HookCursor) -> CursorKey:
 
 
 def higher(one: HookCursor, other: HookCursor) -> HookCursor:
-    return HookCursor(
-        one.hook, one.repository, max(one.taken, other.taken), max(one.seen, other.seen)
-    )
+    taken = max(one.taken, other.taken)
+    reports = [each.progress for each in (one, other) if each.progress and each.taken == taken]
+    progress = max(reports, key=rank_of) if reports else UNSET
+    return HookCursor(one.hook, one.repository, taken, max(one.seen, other.seen), progress)
+
+
+def rank_of(progress: MirrorProgress) -> tuple[int, int]:
+    return progress.version, progress.number

@@ -106,9 +106,8 @@ class Exchange:
         cursors = await self._cursors.of(
             [(hook, repository) for hook, repository, _ in asked.events or ()]
         )
-        return HookCursorPage(
-            "", 0, tuple(each for each in cursors.values() if each.seen), more=False, hooks=""
-        )
+        known = tuple(each for each in cursors.values() if each.seen or each.progress)
+        return HookCursorPage("", 0, known, more=False, hooks="")
 
     async def ask(self, questions: Mapping[NodeId, HookCursors]) -> dict[NodeId, HookCursorPage]:
         """Merges the peers' answers, and returns those that count.

@@ -14,6 +14,7 @@ import asyncio
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
+from dataclasses import replace
 from functools import partial
 from math import inf
 
@@ -492,9 +493,7 @@ class Sender:
         repository = cursor.repository
         mirror = backlog.hook
         try:
-            taken = await self.mirrors.deliver(
-                backlog.name, mirror, repository, cursor.taken, version
-            )
+            taken = await self.mirrors.deliver(backlog.name, mirror, cursor, version)
         except MirrorFailed as error:
             failure = error.with_traceback(None)
         except NodeError as error:
@@ -516,6 +515,8 @@ class Sender:
             )
             return
 
+        if failure.progress:
+            await self.exchange.merge([replace(cursor, progress=failure.progress)])
         if mirror != backlog.hook:
             raise Superseded
         earlier, _ = backlog.failures.get(repository, (None, 0))

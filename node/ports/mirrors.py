@@ -6,7 +6,7 @@ from enum import Enum
 from http import HTTPStatus
 from typing import NamedTuple, Protocol
 
-from node.protocol.messages import MirrorConflict
+from node.protocol.messages import MirrorConflict, MirrorProgress
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat
@@ -89,6 +89,8 @@ class MirrorFailed(Exception):
         """Whether the target works, so that the repository's next push is sent at once."""
         self.has_more = False
         """Whether the update has ended early, so that the next one should follow at once."""
+        self.progress: MirrorProgress | None = None
+        """What the update has achieved, if the other nodes are to learn it."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -995,6 +995,22 @@ class HookCursors:
             check_repo_id(repository)
 
 
+class MirrorProgress(Struct, frozen=True):
+    """What a mirror's updates have achieved although they left something behind, so that the cursor
+    has stayed. Without it, an update takes every value since the cursor for the mirror's own."""
+
+    version: int = 0
+    """The refs that are not in ``left`` were equal at this version."""
+    number: int = 0
+    """Orders the reports for one version."""
+    left: dict[str, int] = field(default_factory=dict)
+    """The other refs, each with the version at which it was last equal, or 0 for the cursor's."""
+    unsent: frozenset[str] = frozenset()
+    """Those of ``left`` that belong to a first copy."""
+    owed: dict[Digest, str] = field(default_factory=dict)
+    """The unsent large files of refs that the target has, with their paths."""
+
+
 @dataclass(frozen=True, slots=True)
 class HookCursor:
     """One webhook's delivery progress for one repository. ``taken`` and ``seen`` never decrease."""
@@ -1006,6 +1022,8 @@ class HookCursor:
     nothing was delivered."""
     seen: int
     """No event remains to be delivered for this version or any earlier one."""
+    progress: MirrorProgress | Unset = UNSET
+    """A mirror's progress beyond ``taken``."""
 
     def __post_init__(self) -> None:
         check_repo_id(self.repository)

@@ -13,9 +13,12 @@ from contextlib import closing, suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
+from msgspec import json
+
 from node.ports.errors import StorageError
 from node.ports.hooks import Checkpoint, CursorKey
-from node.protocol.messages import HookCursor
+from node.protocol.messages import UNSET, HookCursor, MirrorProgress
+from node.protocol.model.ids import RepoId
 
 FILE = ".hooks.sqlite"
 
@@ -23,6 +26,10 @@ _TABLES = (
     (
         "CREATE TABLE IF NOT EXISTS marks (hook, repository, taken, seen, sum, PRIMARY KEY (hook, "
         "repository)) WITHOUT ROWID"
+    ),
+    (
+        "CREATE TABLE IF NOT EXISTS progress (hook, repository, taken, progress, sum, PRIMARY KEY "
+        "(hook, repository)) WITHOUT ROWID"
     ),
     "CREATE TABLE IF NOT EXISTS checkpoint (journal, incarnation, sequence, sum)",
 )
@@ -48,15 +55,25 @@ class SqliteCursors:
                 for row in db.execute("SELECT * FROM marks WHERE hook = ? AND repository = ?", key)
             )
 
-        return await self._run(lambda db: [HookCursor(*row) for row in _intact(rows(db))])
+        return await self._run(lambda db: [_cursor(db, *row) for row in _intact(rows(db))])
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
         rows = (
             _summed(cursor.hook, cursor.repository, cursor.taken, cursor.seen) for cursor in cursors
         )
-        await self._run(
-            lambda db: db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows).close()
+        keys = ((cursor.hook, cursor.repository) for cursor in cursors)
+        reports = (
+            _summed(cursor.hook, cursor.repository, cursor.taken, json.encode(cursor.progress))
+            for cursor in cursors
+            if cursor.progress
         )
+
+        def write(db: sqlite3.Connection) -> None:
+            db.executemany("REPLACE INTO marks VALUES (?, ?, ?, ?, ?)", rows)
+            db.executemany("DELETE FROM progress WHERE hook = ? AND repository = ?", keys)
+            db.executemany("REPLACE INTO progress VALUES (?, ?, ?, ?, ?)", reports)
+
+        await self._run(write)
 
     async def hooks(self, after: str, limit: int) -> Sequence[str]:
         query = (
@@ -66,11 +83,11 @@ class SqliteCursors:
         return await self._run(lambda db: [hook for (hook,) in db.execute(query, (after, limit))])
 
     async def remove(self, hooks: Collection[str]) -> None:
-        await self._run(
-            lambda db: db.executemany(
-                "DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True)
-            ).close()
-        )
+        def delete(db: sqlite3.Connection) -> None:
+            db.executemany("DELETE FROM marks WHERE hook = ?", zip(hooks, strict=True))
+            db.executemany("DELETE FROM progress WHERE hook = ?", zip(hooks, strict=True))
+
+        await self._run(delete)
 
     async def checkpoint(self) -> Checkpoint | None:
         rows = await self._run(lambda db: _intact(db.execute("SELECT * FROM checkpoint")))
@@ -98,6 +115,16 @@ class SqliteCursors:
                 with suppress(OSError):  # if this fails, the next call reports the error
                     self._path.unlink()
             raise StorageError(f"{self._path}: {error}") from error
+
+
+def _cursor(
+    db: sqlite3.Connection, hook: str, repository: RepoId, taken: int, seen: int
+) -> HookCursor:
+    """An earlier release moves a cursor without removing its progress, so ``taken`` must match."""
+    query = "SELECT * FROM progress WHERE hook = ? AND repository = ? AND taken = ?"
+    rows = _intact(db.execute(query, (hook, repository, taken)))
+    progress = json.decode(rows[0][-1], type=MirrorProgress) if rows else UNSET
+    return HookCursor(hook, repository, taken, seen, progress)
 
 
 def _summed(*row: object) -> tuple[object, ...]:

@@ -12,10 +12,12 @@ The default branch can overtake a slow update. It takes the same steps, but move
 
 import asyncio
 from collections import Counter
-from collections.abc import AsyncGenerator, Callable, Mapping, Sequence
+from collections.abc import AsyncGenerator, Callable, Collection, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
+
+from msgspec import json, structs
 
 from node.access import hook_rights
 from node.access.hooks import Hook, short_name
@@ -28,13 +30,13 @@ from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all, offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
 from node.hooks.backlog import id_of
+from node.hooks.cursors import rank_of
 from node.hooks.delivery import WRITE_OUT_S, AccessRecords, Superseded
 from node.hooks.events import EventHistory
 from node.hooks.mirrors.failures import Failures
 from node.hooks.mirrors.history import (
     NO_PROGRESS,
     MirrorHistory,
-    Progress,
     Selection,
     Span,
     selection_of,
@@ -46,6 +48,7 @@ from node.ports.errors import ReadUnavailable
 from node.ports.hooks import HookEdges
 from node.ports.mirrors import Cause, MirrorFailed, RefWrite, Remote
 from node.ports.stored import Stored, as_bytes
+from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import Digest, Oid, RefName, RepoId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import INCOMPLETE_PREFIXES
@@ -59,6 +62,9 @@ WATCH_S = 0.25
 """How soon a running update ends when this node learns that its mirror or its right is gone."""
 REMEMBERED_MAX = 1000
 """The number of unfinished updates whose progress a node remembers."""
+SHARED_BYTES_MAX = 4096
+"""The size of the largest progress that becomes part of a cursor. Only the sender knows a larger
+one."""
 
 Download = Callable[[LargeFile, int], AsyncGenerator[bytes | Stored, None]]
 
@@ -73,6 +79,8 @@ class Job:
     """The repository as this node had it when the job began."""
     taken: int
     """The version at which the target was last complete."""
+    shared: MirrorProgress = NO_PROGRESS
+    """The progress in the cursor, which another sender or an earlier process may have made."""
 
     @property
     def repository(self) -> RepoId:
@@ -92,7 +100,7 @@ class Update:
     remote: Remote
     theirs: Mapping[str, Oid]
     register: Register
-    progress: Progress
+    progress: MirrorProgress
     span: Span
     permits: Permits
     is_unsent: Selection
@@ -125,7 +133,7 @@ class MirrorDelivery:
         self._edges = edges
         self._reader = Reader(env, cluster)
         self._download: Download | None = None
-        self._progress = BoundedDict[tuple[str, RepoId, int, int], Progress](REMEMBERED_MAX)
+        self._progress = BoundedDict[tuple[str, RepoId, int, int], MirrorProgress](REMEMBERED_MAX)
         """By mirror, repository, cursor, and the version of the repository's last deletion."""
         self._failures = BoundedDict[tuple[str, RepoId], tuple[object, Failures]](REMEMBERED_MAX)
 
@@ -174,19 +182,19 @@ class MirrorDelivery:
     async def close(self) -> None:
         await self._edges.mirrors.targets.close()
 
-    async def deliver(
-        self, name: str, mirror: Hook, repository: RepoId, taken: int, version: int
-    ) -> int:
-        """Updates the target, which was last complete at version ``taken``. Returns the version
-        that it has now, which is ``taken`` if the mirror does not send this repository.
+    async def deliver(self, name: str, mirror: Hook, cursor: HookCursor, version: int) -> int:
+        """Updates the target, which was last complete at ``cursor.taken``. Returns the version that
+        it has now, which is that one if the mirror does not send this repository.
 
         Raises:
             MirrorFailed, NodeError, Superseded: the target may have some of the changes.
         """
+        repository = cursor.repository
+        taken = cursor.taken
         register = (await self._replicas.get(repository)).register
         if not (register.exists and self._covers(name, repository)):
             return taken
-        job = Job(name, mirror, register, taken)
+        job = Job(name, mirror, register, taken, cursor.progress or NO_PROGRESS)
         self._check(job)
         is_known = taken > register.deleted_at_version
         if is_known and not await self._history(mirror, register).has_news(taken, version):
@@ -239,12 +247,13 @@ class MirrorDelivery:
         if not (left or owed):
             self._progress.pop(job.progress_key, None)
             return version
-        unsent = frozenset(filter(update.is_unsent, left))
-        self._progress[job.progress_key] = Progress(version, left, unsent, owed)
+        progress = _progress_after(update, left, owed)
+        self._progress[job.progress_key] = progress
         shown = self._access.state.lists.shown(register)
         problems = Problems(update.remote.mirror, shown, register, failures)
         error = problems.error(plan.conflicts, update.permits, owed)
         error.has_more = writer.has_more
+        error.progress = progress if _can_be_shared(progress) else None
         raise error
 
     async def _overtake(self, slow: Update, failures: Failures) -> None:
@@ -273,6 +282,8 @@ class MirrorDelivery:
         version = register.position.version
 
         progress = self._progress.get(job.progress_key, NO_PROGRESS)
+        if register.deleted_at_version < job.shared.version <= version:
+            progress = max(progress, job.shared, key=rank_of)
         history = self._history(job.mirror, register)
         start = job.taken or await history.past.version_at(job.mirror.since, version)
         span = await history.span(
@@ -456,6 +467,28 @@ class MirrorDelivery:
     def _read_file(self, file: LargeFile) -> AsyncGenerator[bytes, None]:
         assert self._download is not None, "the runtime sets it before it starts"
         return as_bytes(self._download(file, 0))
+
+
+def _progress_after(
+    update: Update, left: Collection[str], owed: Mapping[Digest, str]
+) -> MirrorProgress:
+    before = update.progress
+    after = MirrorProgress(
+        version=update.register.position.version,
+        number=before.number,
+        left={ref: before.left.get(ref, before.version) for ref in left},
+        unsent=frozenset(filter(update.is_unsent, left)),
+        owed=dict(owed),
+    )
+    return before if after == before else structs.replace(after, number=before.number + 1)
+
+
+def _can_be_shared(progress: MirrorProgress) -> bool:
+    try:
+        is_long = len(progress.left) + len(progress.owed) > SHARED_BYTES_MAX
+        return not is_long and len(json.encode(progress)) <= SHARED_BYTES_MAX
+    except UnicodeError:  # a file's path need not be UTF-8
+        return False
 
 
 def _paused(mirror: str, what: str, restore: str = "") -> MirrorFailed:

@@ -11,6 +11,7 @@ from node.access.hooks import Hook
 from node.access.ref_patterns import lookup
 from node.catalog.repositories import Event
 from node.hooks.events import EventHistory
+from node.protocol.messages import MirrorProgress
 from node.protocol.model.change import Change
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 from node.protocol.model.names import RESTORED_PUSH_KEY_PREFIX
@@ -26,24 +27,7 @@ def selection_of(mirror: Hook) -> Selection:
     return lambda ref: ref.startswith(SENT_PREFIXES) and (not mirror.refs or bool(matches(ref)))
 
 
-@dataclass(frozen=True, slots=True)
-class Progress:
-    """What an update has achieved although it left something behind, so that the cursor has stayed.
-
-    Only the sender remembers this. Without it, an update takes every value since the cursor for the
-    mirror's own.
-    """
-
-    version: int = 0
-    """The refs that are not in ``left`` were equal at this version."""
-    left: frozenset[str] = frozenset()
-    unsent: frozenset[str] = frozenset()
-    """Those of ``left`` that belong to a first copy."""
-    owed: Mapping[Digest, str] = field(default_factory=dict)
-    """The unsent large files of refs that the target has, with their paths."""
-
-
-NO_PROGRESS = Progress()
+NO_PROGRESS = MirrorProgress()
 
 
 @dataclass(slots=True)
@@ -85,12 +69,15 @@ class MirrorHistory:
         return bool(await self.optional(uploaded))
 
     async def span(
-        self, start: int, end: int, theirs: Mapping[str, Oid], progress: Progress = NO_PROGRESS
+        self,
+        start: int,
+        end: int,
+        theirs: Mapping[str, Oid],
+        progress: MirrorProgress = NO_PROGRESS,
     ) -> Span:
         """Compares the history between two versions with ``theirs``, the refs at the target."""
         span = Span()
-        if not progress.left:
-            start = max(start, progress.version)
+        start = max(start, min(progress.left.values(), default=progress.version))
         async for change in self.past.changes(start, end):
             is_new = change.base.version >= progress.version
             if label := change.requests[0].label:
@@ -104,7 +91,8 @@ class MirrorHistory:
                 if (request.key or "").startswith(RESTORED_PUSH_KEY_PREFIX):
                     span.restored_at = change.position.version
                 for update in request.updates:
-                    if self.is_sent(update.ref) and (is_new or update.ref in progress.left):
+                    equal_at = progress.left.get(update.ref, progress.version)
+                    if self.is_sent(update.ref) and change.base.version >= equal_at:
                         span.before.setdefault(update.ref, update.old)
                         if theirs.get(update.ref, ZERO_OID) in (update.old, update.new):
                             span.own.add(update.ref)
