@@ -108,7 +108,7 @@ class RepositoryRoutes:
         self, request: Request, cursor: Cursor = None, limit: Limit = 100, owner: Owner = None
     ) -> Response:
         """List repositories. Each entry comes from a local read on one of its voters.
-        The version is 0 if no voter answers."""
+        Its head, version and digest are null if no voter answers."""
         after = read_cursor(cursor)
         if after:
             _check_cursor_key(after)
@@ -292,6 +292,8 @@ class RepositoryRoutes:
 
 def _listed(register: Register) -> Listed:
     position = register.position
+    if not position.version:
+        return Listed(repo_id=register.name, head=None, version=None, digest=None)
     return Listed(
         repo_id=register.name, head=register.head, version=position.version, digest=position.digest
     )

@@ -9,12 +9,12 @@ from node.protocol.model.object_format import ObjectFormat
 
 @example({"repo_id": "alice/project", "head": "refs/heads/main", "version": 42, "digest": DIGEST})
 class Listed(TypedDict):
-    """A repository in a list."""
+    """A repository in a list. Only its name is known while none of its voters answers."""
 
     repo_id: str
-    head: str
-    version: int
-    digest: str
+    head: str | None
+    version: int | None
+    digest: str | None
 
 
 @example({"repositories": [EXAMPLES["Listed"]], "next": None})

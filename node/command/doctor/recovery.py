@@ -379,5 +379,6 @@ def _unlisted_losses(cluster: Availability) -> tuple[Loss, ...]:
     for name in cluster.working:
         with suppress(CommandError, NodeSilent):
             for each in each_listed(cluster.by_id[name].url):
-                versions[each["repo_id"]] = max(each["version"], versions.get(each["repo_id"], 0))
+                known = versions.get(each["repo_id"], 0)
+                versions[each["repo_id"]] = max(each["version"] or 0, known)
     return tuple(Loss(name.lower(), name, version) for name, version in sorted(versions.items()))

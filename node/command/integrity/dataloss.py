@@ -206,6 +206,7 @@ def _queried_holdings(node: ClusterNode) -> dict[str, Holding]:
     return {
         repo["repo_id"].lower(): Holding(repo["version"], repo["digest"], spelled=repo["repo_id"])
         for repo in listed
+        if repo["version"] and repo["digest"]
     }
 
 

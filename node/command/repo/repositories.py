@@ -270,4 +270,4 @@ def stored_on(body: CommittedChange) -> str:
 
 
 def _row(repo: Listed) -> tuple[object, ...]:
-    return repo.get("repo_id"), repo.get("version"), repo.get("head")
+    return repo.get("repo_id"), repo.get("version") or "no voter answers", repo.get("head")

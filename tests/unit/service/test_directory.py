@@ -5,6 +5,7 @@ import asyncio
 
 import pytest
 
+from api.rest.repositories import _listed
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.catalog.node_edits import NodeChangeRefused
@@ -64,6 +65,8 @@ async def test_every_node_lists_every_repository_even_when_its_voters_are_down(m
             (each.name, each.position.version)
             for each in await service.directory.repositories("", 1)
         ] == [(str(names[0]), 0)]
+        (unknown,) = await service.directory.repositories("", 1)
+        assert _listed(unknown)["version"] is None
         with pytest.raises(ReadUnavailable):
             await service.directory.where(names[0])
 

@@ -23,7 +23,7 @@ from tests.support.in_process.site import Visitor, WebSite, site
 from tests.support.waiting import until
 
 WEB = RepositoryName.parse("ada/Web")
-ABSENT = "/-/push/20260101-000000000000"
+ABSENT = "/-/push/20260101-00000000000000000000"
 
 
 @pytest.fixture
@@ -167,6 +167,7 @@ async def test_a_transaction_url_shows_the_outcome_even_if_no_node_recorded_it(
     ada = await here.account("ada")
     await here.create("ada/Web", {"a": "1"})
     assert "✗ not committed" in await ada.reads(f"{ABSENT}?repo=ada/web&base=1")
+    assert (await ada.get(f"{ABSENT[:-1]}?repo=ada/web&base=1")).status == 404
     assert "repo and base" in await ada.reads(f"{ABSENT}?repo=ada/web&base=x", 422)
 
 
