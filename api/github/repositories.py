@@ -15,6 +15,7 @@ from api.github.pushes import require_committed
 from api.github.request import PREFIX, ApiRequest, from_terraform
 from api.github.settings import fixed
 from api.problems import Problem, problem
+from api.web.frame import forks_among
 from node.access.records import Group, RecordRefused
 from node.access.rules import CLUSTER, Right
 from node.access.terms import Term
@@ -120,7 +121,8 @@ async def index(req: ApiRequest) -> Response:
     )
     is_exact = total < paging.window.stop + listing.COUNTED_MAX
     req.link(paging, total if is_exact else None, cursor)
-    return req.answer([summary(req, each) for each in found])
+    forks = await forks_among(req, [RepositoryName.parse(each.repository) for each in found])
+    return req.answer([summary(req, each) | {"fork": each.repository in forks} for each in found])
 
 
 async def by_id(req: ApiRequest) -> Response:

@@ -158,7 +158,7 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
     """Returns every label of each repository.
     A fork's parent may be hidden from the viewer, so it is not named."""
     access = req.service.access
-    forks = await _forks(req, names)
+    forks = await forks_among(req, names)
     labels = []
     for name in names:
         record = access.state.repository(name.key)
@@ -171,7 +171,7 @@ async def labels_of(req: PageRequest, names: Sequence[RepositoryName]) -> list[l
     return labels
 
 
-async def _forks(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
+async def forks_among(req: PageRequest, names: Sequence[RepositoryName]) -> set[RepoId]:
     """Only the change that created a repository says whether it is a fork. A fork is placed by its
     parent's ID, so a list reads that change only for the repositories that are not placed by their
     own."""

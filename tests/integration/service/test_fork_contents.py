@@ -158,3 +158,10 @@ async def test_an_archive_takes_no_withheld_file_from_a_relative(tmp_path):
         path = f"/{FORK}/archive/main.tar.gz"
         assert b"unreleased" in gzip.decompress((await ada.get(path)).body)
         assert b"unreleased" not in gzip.decompress((await eve.get(path)).body)
+
+
+async def test_githubs_list_of_repositories_tells_forks_from_others(tmp_path):
+    async with team(tmp_path) as them:
+        await fork(them.site)
+        listed = (await them.ada("GET", "/api/v3/user/repos", None, 200)).json
+        assert {each["full_name"]: each["fork"] for each in listed} == {WEB: False, str(FORK): True}
