@@ -238,7 +238,7 @@ async def test_stock_git_and_the_commands_name_what_is_missing(tmp_path, capsys)
                 {"context": context, "state": "success"},
             )
         assert "rejected" not in await push("bob", "main", to="acme/new")
-        await shell.run("repo protect 'acme/*' HEAD --status build --bypass root")
+        await shell.run("repo protect 'acme/*' HEAD --status build --bypass root --yes")
         await shell.run(f"repo import {client} acme/imported")
 
         for wrong in (
