@@ -10,7 +10,9 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from node.access.actors import Actor
-from node.access.records import Record, keys_of, tag_of, tokens_of
+from node.access.hooks import OPERATOR
+from node.access.makers import Made, makers_of
+from node.access.records import keys_of, tag_of, tokens_of
 from node.access.succession import held
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped
@@ -32,8 +34,7 @@ class _Search(NamedTuple):
     version: int
     tag: RefName
     """Where the repository's record is at that version."""
-    authors: tuple[str, ...] = ()
-    """The credentials with which the one in question was made."""
+    makers: tuple[str, ...] = ()
 
 
 class CredentialMakers:
@@ -49,16 +50,15 @@ class CredentialMakers:
         record = self._access.state.repository(repository)
         label = Actor.parse(credential).label
         present = tokens_of(record).get(label) or keys_of(record).get(label)
-        present_authors = [each.by for each in (present, record.jobs.get(label)) if each]
+        found = [_makers(each) for each in (present, record.jobs.get(label)) if each]
         try:
-            earlier = await self._in_history(repository, credential, since_ms)
+            found.append(await self._in_history(repository, credential, since_ms))
         except (HistorySkipped, RecordLost):
-            earlier = (_UNKNOWN,)
+            found.append((_UNKNOWN,))
 
-        actors = [Actor.parse(each) for each in joined(earlier, present_authors) or [_UNKNOWN]]
-        people = [each for each in actors if not each.is_operator]
-        accounts = [each.holder for each in people if each.holder]
-        return Makers(joined(accounts), is_complete=len(accounts) == len(people))
+        names = joined(*found) or (_UNKNOWN,)
+        accounts = tuple(name for name in names if name not in (_UNKNOWN, OPERATOR))
+        return Makers(accounts, is_complete=_UNKNOWN not in names)
 
     async def _in_history(
         self, repository: RepoId, credential: str, since_ms: int
@@ -71,17 +71,20 @@ class CredentialMakers:
         if search is None or search.version > version:
             search = _Search(await self._records.version_at(register, since_ms), tag_of(holder))
         if version - search.version > CHANGES_MAX:
-            return *search.authors, _UNKNOWN
+            return *search.makers, _UNKNOWN
 
-        _, tag, authors = search
+        _, tag, makers = search
         async with aclosing(self._records.edits(register, tag, search.version)) as edits:
             async for edit in edits:
-                authors = joined(authors, _author(edit.before, label), _author(edit.after, label))
+                for record in (edit.before, edit.after):
+                    found = held(record, label)
+                    if found and not isinstance(found.value, str):
+                        makers = joined(makers, _makers(found.value))
                 tag = edit.tag
-        self._searches[key] = _Search(version, tag, authors)
-        return authors
+        self._searches[key] = _Search(version, tag, makers)
+        return makers
 
 
-def _author(record: Record | None, label: str) -> list[str]:
-    found = held(record, label)
-    return [] if found is None or isinstance(found.value, str) else [found.value.by]
+def _makers(credential: Made) -> tuple[str, ...]:
+    """Includes the earlier makers, because a handover leaves the secret as it is."""
+    return makers_of(credential) or (OPERATOR if credential.by else _UNKNOWN,)

@@ -64,6 +64,16 @@ async def test_a_push_with_a_repositorys_token_is_a_push_by_its_maker(t, is_open
     assert {"ada", f"{WEB}/ci"} <= set(merged.pushers)
 
 
+async def test_a_token_that_was_handed_over_still_bars_its_first_maker(t):
+    bot = await token(t, WEB, by="ada")
+    await t.site.edit({"dave": {"admin": True}})
+    await t.dave("POST", "/-/departures/ada", {"action": "disable", "hand_over": "dave"})
+    await t.propose("topic")
+    await t.write("topic", "alone", "1\n", by=bot)
+    await t.review(1, by=t.ada)
+    assert MADE_BY_ADA in await t.refusal(1)
+
+
 async def test_another_admin_can_approve_the_push_of_a_token(t):
     await token(t, WEB, by="dave")
     await revoke(t)
