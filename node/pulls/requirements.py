@@ -15,7 +15,7 @@ from typing import NamedTuple
 
 from node.access.protect import Rule, lists_client
 from node.access.records import EVERY_WRITER
-from node.access.rules import Right, Who, right_of
+from node.access.rules import Who, is_guest, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RepoId
 from node.pulls import people
@@ -95,11 +95,11 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
     unmet += [_veto(access, case, each) for each in verdicts if each.verdict == "changes_requested"]
 
     has = right_of(access, who, case.repository)
-    is_guest = has < Right.READ
+    for_guest = is_guest(access, who.holder, case.repository)
     approvals = [each for each in verdicts if each.verdict == "approved"]
     ignored = {each.id: why for each in approvals if (why := _flaw(access, case, each))}
-    if is_guest:
-        ignored = dict.fromkeys(ignored, "sign in to see why")
+    if for_guest:
+        ignored = dict.fromkeys(ignored, "only people with a role in the repository can see why")
     approvers = tuple(
         people.present(access, each.author) for each in approvals if each.id not in ignored
     )
@@ -112,20 +112,20 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
             if rule.protection.statuses and is_behind and not is_bypassed:
                 unmet.append(Unmet(Lack.BEHIND, only_fast_forward(pull)))
             continue
-        missing = _missing_approvals(access, case, rule, approvers, is_guest=is_guest)
+        missing = _missing_approvals(access, case, rule, approvers, for_guest=for_guest)
         if rule.protection.approvals and not missing:
             missing = _missing_author(access, who, pull, approvers)
         if missing:
             if lists_client(access, who, has, rule.protection.skip_review):
                 is_exempt = True
             else:
-                reason = missing if is_guest else "; ".join([missing, *ignored.values()])
+                reason = missing if for_guest else "; ".join([missing, *ignored.values()])
                 unmet.append(Unmet(Lack.APPROVALS, reason, missing))
         if rule.protection.strict and is_behind and not is_bypassed:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
             unmet.append(Unmet(Lack.BEHIND, reason))
     if case.lacking_statuses:
-        which = "" if is_guest else f": {case.lacking_statuses}"
+        which = "" if for_guest else f": {case.lacking_statuses}"
         unmet.append(Unmet(Lack.STATUSES, f"The head lacks required statuses{which}"))
     return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, case.is_passing)
 
@@ -249,7 +249,7 @@ def _is_listed(access: AccessState, case: Case, approver: str) -> bool:
 
 
 def _missing_approvals(
-    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str], *, is_guest: bool
+    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str], *, for_guest: bool
 ) -> str:
     """Renovate recognizes this refusal by the words "approving review"."""
     wanted = rule.protection.approvals or 0
@@ -260,7 +260,7 @@ def _missing_approvals(
     if len(counted) >= wanted:
         return ""
     reviews = "1 approving review is" if wanted == 1 else f"{wanted} approving reviews are"
-    if is_guest:
+    if for_guest:
         return f"At least {reviews} required, and the request has {len(counted)}"
     whose = "" if listed == EVERY_WRITER else f" from {' or '.join(listed) or 'nobody'}"
     by_owner = f" by the rules of {rule.owner}" if rule.owner else ""

@@ -19,7 +19,7 @@ from api.web.page_request import PageRequest
 from api.web.pull_commits import WorkerCommits
 from api.web.pull_forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
-from node.access.rules import Right, client_of
+from node.access.rules import client_of
 from node.ports.errors import Busy
 from node.pulls.people import may_be_asked
 from node.pulls.records import Method, Pull, Review
@@ -94,7 +94,7 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         return Box(
             reviewers=list(_reviewers(req, view, None)),
             merged_by=merged_by,
-            shows_rules=req.may(Right.READ, req.register.repository),
+            shows_rules=req.has_role(req.register.repository),
             can_delete=can_delete,
         )
 

@@ -52,7 +52,7 @@ class Outcomes:
         self, txn: TxnId, *, by: Credential, earlier: bool = False
     ) -> TransactionRecord | None:
         """Finds the transaction's record on this node or a peer, and prefers a settled record. Only
-        the sender and the repository's current readers may see a record. Unless ``earlier`` is
+        the sender and those with a role in the repository may see a record. Unless ``earlier`` is
         true, a record is also hidden if it predates the repository's last deletion. A lookup takes
         the same steps whether the record is hidden or missing."""
         self._replicas.check()
@@ -69,11 +69,13 @@ class Outcomes:
     async def _shown(
         self, by: Credential, record: TransactionRecord, *, earlier: bool = False
     ) -> bool:
-        """Whether the client may see the record, as its sender or as a reader of the repository.
+        """Whether the client may see the record, as its sender or by a role in the repository.
         This check is local."""
         if not self._access.open:
             decision = self._access.judge(by, Right.READ, record.repository)
-            if decision.answer is not Ruling.ALLOWED and decision.who.name != record.actor:
+            is_reader = decision.answer is Ruling.ALLOWED
+            has_role = is_reader and not self._access.is_guest(by, record.repository)
+            if not has_role and decision.who.name != record.actor:
                 return False
         if earlier:
             return True

@@ -82,7 +82,9 @@ async def test_a_head_is_clean_only_if_its_statuses_have_passed(t, state):
     assert (await t.rita.get("pulls/1"))["mergeable_state"] == "clean"
 
 
-async def test_a_guest_learns_neither_the_names_in_a_rule_nor_who_has_pushed(t):
+@pytest.mark.parametrize("guest", ["", "sam"])
+async def test_a_guest_learns_neither_the_names_in_a_rule_nor_who_has_pushed(t, guest):
+    t.tokens["sam"] = (await t.site.account("sam")).token
     await t.site.edit({"hidden": {"kind": "group", "members": {"dave": "read"}}})
     await t.site.edit({WEB: {"public": True}})
     await t.protect(approvals=1, approvers=["hidden"], statuses=["ci"], reporters=["hidden"])
@@ -91,9 +93,9 @@ async def test_a_guest_learns_neither_the_names_in_a_rule_nor_who_has_pushed(t):
     await t.review(1)
 
     known = (await t.rita.get("pulls/1"))["unmet_requirements"]
-    shown = (await Api(t.site).get("pulls/1"))["unmet_requirements"]
+    shown = (await Api(t.site, token=t.tokens.get(guest)).get("pulls/1"))["unmet_requirements"]
     assert [each["kind"] for each in shown] == [each["kind"] for each in known]
-    words = (await visit(t, "", PULL)).words
+    words = (await visit(t, guest, PULL)).words
     for secret in ("hidden", "dave has pushed", "does not list carol"):
         assert secret in json.dumps(known)
         assert secret not in json.dumps(shown)
@@ -102,7 +104,17 @@ async def test_a_guest_learns_neither_the_names_in_a_rule_nor_who_has_pushed(t):
     await t.protect(skip_review=["bob"], bypass=["bob"])
     await t.merge(1)
     assert "the rule exempted bob" in (await visit(t, "rita", PULL)).words
-    assert "exempted" not in (await visit(t, "", PULL)).words
+    assert "exempted" not in (await visit(t, guest, PULL)).words
+
+
+async def test_only_a_role_shows_who_has_sent_a_transaction(t):
+    await t.site.edit({WEB: {"public": True}})
+    sam = Api(t.site, token=(await t.site.account("sam")).token)
+    await t.write("topic", "more", "1\n", by=t.dave)
+    history = await t.rita.get(f"/repos/{WEB}/reflog?ref=refs/heads/topic")
+    txn = history["entries"][0]["transaction_id"]
+    assert (await t.rita.get(f"/transactions/{txn}"))["actor"].startswith("dave/")
+    await sam("GET", f"/transactions/{txn}", status=404)
 
 
 async def test_a_reviewer_withdraws_an_approval_of_a_closed_request_in_the_box(t):
