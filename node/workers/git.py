@@ -105,10 +105,14 @@ class ObjectReader:
     def __init__(self, requests: int, answers: IO[bytes]) -> None:
         self._requests = requests
         self._answers = answers
+        self._has_unread_content = False
 
     def contents(self, *names: str) -> list[bytes | None]:
         """Reads objects; a missing one is ``None``.
-        Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch``."""
+        Names must fit in a pipe buffer and lack newlines. Raises ``TooMuch`` for a large object,
+        and from then on, because its content would be taken for the next answer."""
+        if self._has_unread_content:
+            raise TooMuch
         with suppress(BrokenPipeError):
             os.write(self._requests, "".join(f"{name}\n" for name in names).encode())
         return [self._next() for _ in names]
@@ -121,6 +125,7 @@ class ObjectReader:
         if not size.isdigit():
             return None
         if int(size) > OUTPUT_BYTES_MAX:
+            self._has_unread_content = True
             raise TooMuch
         content = self._answers.read(int(size))
         if not self._answers.read(1):

@@ -21,28 +21,27 @@ BYTES_MAX = 16 * 1024**2
 _NAME = b".gitattributes"
 
 
-def check_out(git: Git, ours: str, theirs: str, work_tree: Path) -> None:
+def check_out(git: Git, reader: ObjectReader, ours: str, theirs: str, work_tree: Path) -> None:
     """Writes the attribute files of the commit ``ours``. It skips the folders that are the same in
     ``theirs``, because nothing is merged there. Raises ``TooMuch``, ``Unreadable``."""
     oid_bytes = git.object_format.oid_bytes
     folders = 0
     written_bytes = 0
     pending = [(work_tree, f"{ours}^{{tree}}", f"{theirs}^{{tree}}")]
-    with git.reader() as reader:
-        while pending:
-            folder, our_tree, their_tree = pending.pop()
-            our_entries = _entries(reader, our_tree, oid_bytes)
-            their_entries = _entries(reader, their_tree, oid_bytes) if their_tree else {}
-            for name, (mode, oid) in our_entries.items():
-                their_mode, their_oid = their_entries.get(name, (0, ""))
-                if S_ISDIR(mode) and oid != their_oid and _is_one_name(name):
-                    other = their_oid if S_ISDIR(their_mode) else ""
-                    pending.append((folder / os.fsdecode(name), oid, other))
-                    folders += 1
-                elif name == _NAME and S_ISREG(mode):  # git does not follow a link here
-                    written_bytes += _write(folder, content_of(reader, oid))
-            if folders > FOLDERS_MAX or written_bytes > BYTES_MAX:
-                raise TooMuch
+    while pending:
+        folder, our_tree, their_tree = pending.pop()
+        our_entries = _entries(reader, our_tree, oid_bytes)
+        their_entries = _entries(reader, their_tree, oid_bytes) if their_tree else {}
+        for name, (mode, oid) in our_entries.items():
+            their_mode, their_oid = their_entries.get(name, (0, ""))
+            if S_ISDIR(mode) and oid != their_oid and _is_one_name(name):
+                other = their_oid if S_ISDIR(their_mode) else ""
+                pending.append((folder / os.fsdecode(name), oid, other))
+                folders += 1
+            elif name == _NAME and S_ISREG(mode):  # git does not follow a link here
+                written_bytes += _write(folder, content_of(reader, oid))
+        if folders > FOLDERS_MAX or written_bytes > BYTES_MAX:
+            raise TooMuch
 
 
 def _entries(reader: ObjectReader, tree: str, oid_bytes: int) -> dict[bytes, tuple[int, str]]:

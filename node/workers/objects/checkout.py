@@ -11,7 +11,7 @@ from stat import S_ISLNK, S_ISREG
 from tempfile import NamedTemporaryFile
 
 from node.workers.charsets import text_of
-from node.workers.git import Git, Unreadable
+from node.workers.git import Git, ObjectReader, Unreadable
 from node.workers.objects.calls import Refused
 from node.workers.objects.lookup import content_of
 
@@ -22,6 +22,10 @@ DEPTH_MAX = 100
 CHANGES_BYTES_MAX = 64 * 1024**2
 """The limit on the output of ``git diff-tree``, which prints about 100 bytes plus the path for each
 changed file."""
+RAW = ("-r", "-z", "--raw", "--no-abbrev", "--no-renames", "--ignore-submodules=none")
+
+Changes = list[tuple[bytes, bytes]]
+"""For each changed file, its modes, IDs and status as ``RAW`` prints them, and its path."""
 
 _ENCODING = b"working-tree-encoding"
 _BEFORE_ATTRIBUTES = re.compile(rb'\s*(?:#.*|"(?:[^"\\]|\\[abfnrtv"\\]|\\[0-3][0-7]{2})*+"|\S*)')
@@ -31,24 +35,27 @@ _BEFORE_ATTRIBUTES = re.compile(rb'\s*(?:#.*|"(?:[^"\\]|\\[abfnrtv"\\]|\\[0-3][0
 def check_changes(git: Git, parent: str, tree: str) -> None:
     """Checks the entries of ``tree`` that differ from the commit ``parent``.
     For a root commit, ``parent`` is empty."""
-    words = (
-        "diff-tree",
-        "-r",
-        "-z",
-        "--no-renames",
-        "--diff-filter=d",
-        parent or git.object_format.empty_tree,
-        tree,
-    )
-    fields = git.output(*words, bytes_max=CHANGES_BYTES_MAX).split(b"\0")
+    changes = changes_between(git, parent or git.object_format.empty_tree, tree)
     with git.reader() as reader:
-        for facts, path in zip(fields[::2], fields[1::2], strict=False):
-            check_length(path)
-            _, mode, _, oid, _ = facts.split()
-            if mode == b"120000" or (
-                mode != b"160000" and path.endswith((b".gitmodules", b".gitattributes"))
-            ):
-                check_content(git, text_of(path), int(mode, 8), content_of(reader, oid.decode()))
+        check_entries(git, reader, changes)
+
+
+def changes_between(git: Git, old: str, new: str) -> Changes:
+    output = git.output("diff-tree", *RAW, old, new, bytes_max=CHANGES_BYTES_MAX)
+    fields = output.split(b"\0")
+    return list(zip(fields[::2], fields[1::2], strict=False))
+
+
+def check_entries(git: Git, reader: ObjectReader, changes: Changes) -> None:
+    for facts, path in changes:
+        _, mode, _, oid, status = facts.split()
+        if status == b"D":
+            continue
+        check_length(path)
+        if mode == b"120000" or (
+            mode != b"160000" and path.endswith((b".gitmodules", b".gitattributes"))
+        ):
+            check_content(git, text_of(path), int(mode, 8), content_of(reader, oid.decode()))
 
 
 def check_length(path: bytes) -> None:

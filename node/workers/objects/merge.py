@@ -38,6 +38,6 @@ def _merged(git: Git, call: Call, builder: Builder, base: str, head: str) -> str
         merged = objects.merge(base, head)
         if merged.conflict:
             raise Refused(merged.conflict, "conflict")
-        check_changes(objects.git, base, merged.tree)
+        objects.check_changes(base, merged.tree)
         objects.collect(builder, merged.tree)
     return merged.tree

@@ -2,7 +2,8 @@
 
 import zlib
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
+from functools import cached_property, lru_cache, partial
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
@@ -10,10 +11,11 @@ from typing import NamedTuple
 from dulwich.object_format import get_object_format
 from dulwich.objects import S_ISGITLINK, Commit, ShaFile, Tree
 
-from node.workers.git import Git, Unreadable
+from node.workers.git import Git, ObjectReader, Unreadable
 from node.workers.objects import attributes
 from node.workers.objects.builder import Builder
 from node.workers.objects.calls import Refused
+from node.workers.objects.checkout import changes_between, check_entries
 
 CONFLICTS_SHOWN = 10
 _NOBODY = "gitquorum <> 0 +0000"
@@ -42,9 +44,21 @@ class Merged(NamedTuple):
 class Scratch:
     """The repository's objects, and those that merges have added to them."""
 
-    def __init__(self, git: Git, folder: Path) -> None:
+    def __init__(self, git: Git, folder: Path, processes: ExitStack) -> None:
         self.git = git.with_variables(GIT_OBJECT_DIRECTORY=str(folder))
+        self.changes = lru_cache(maxsize=2)(partial(changes_between, self.git))
+        """Lists the files that differ between two trees. Several checks of a merge need them."""
         self._folder = folder
+        self._processes = processes
+
+    @cached_property
+    def reader(self) -> ObjectReader:
+        """All steps share one process, because starting git is most of the cost of a merge."""
+        return self._processes.enter_context(self.git.reader())
+
+    def check_changes(self, parent: str, tree: str) -> None:
+        """Raises ``Refused`` if git could not check out what ``tree`` has changed."""
+        check_entries(self.git, self.reader, self.changes(parent, tree))
 
     def merge(self, ours: str, theirs: str) -> Merged:
         """Merges two commits as ``git merge`` would in a new clone that has checked out ``ours``.
@@ -77,7 +91,7 @@ class Scratch:
             (git_dir / "config").write_bytes(self.git.object_format.config_section + _SETTINGS)
             work_tree = git_dir / "work"
             work_tree.mkdir()
-            attributes.check_out(self.git, ours, theirs, work_tree)
+            attributes.check_out(self.git, self.reader, ours, theirs, work_tree)
             yield self.git.in_work_tree(git_dir, work_tree)
 
     def apply(self, onto: str, old: str, new: str) -> Merged:
@@ -137,9 +151,9 @@ class Scratch:
 
 @contextmanager
 def scratch(git: Git, repository: str) -> Iterator[Scratch]:
-    with TemporaryDirectory() as folder:
+    with TemporaryDirectory() as folder, ExitStack() as processes:
         _link_packs(Path(repository, "objects", "pack").absolute(), Path(folder, "pack"))
-        yield Scratch(git, Path(folder))
+        yield Scratch(git, Path(folder), processes)
 
 
 def _link_packs(source: Path, target: Path) -> None:

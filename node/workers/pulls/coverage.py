@@ -12,13 +12,11 @@ from typing import NamedTuple
 from node.pulls.commits import REBASED_MAX, Diff
 from node.workers.git import TooMuch, Unreadable
 from node.workers.objects.calls import Refused
-from node.workers.objects.checkout import CHANGES_BYTES_MAX
+from node.workers.objects.checkout import RAW
 from node.workers.objects.scratch import Scratch
 
 REPLAYS_MAX = REBASED_MAX
 """How many merges may be tried to show that the commits of one landing bring nothing new."""
-
-_RAW = ("-r", "-z", "--raw", "--no-abbrev", "--no-renames", "--ignore-submodules=none")
 
 
 class _Version(NamedTuple):
@@ -103,16 +101,14 @@ class Coverage:
         return self._between(diff.fork, diff.head)
 
     def _between(self, old: str, new: str) -> _Step:
-        output = self._objects.git.output("diff-tree", *_RAW, old, new, bytes_max=CHANGES_BYTES_MAX)
         step = _Step(new, [old], "", set(), set())
-        fields = output.split(b"\0")
-        for facts, path in zip(fields[::2], fields[1::2], strict=False):
+        for facts, path in self._objects.changes(old, new):
             _add(step, facts, path)
         return step
 
     def _log(self, tip: str, without: str) -> list[_Step]:
         """Returns the commits that only ``tip`` has, oldest first."""
-        words = ("log", *_RAW, "-c", "--root", "--reverse", "--topo-order", "--format=%H,%at,%P")
+        words = ("log", *RAW, "-c", "--root", "--reverse", "--topo-order", "--format=%H,%at,%P")
         return _steps(self._objects.git.output(*words, tip, "--not", without))
 
     def _trees(self, *commits: str) -> list[str]:

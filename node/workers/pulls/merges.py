@@ -8,10 +8,9 @@ from msgspec.structs import replace
 from node.protocol.model.ids import Oid
 from node.pulls.commits import REBASED_MAX, Assessment, Diff, Landing, Order
 from node.pulls.records import Size
-from node.workers.git import Git, ObjectReader, Unreadable
+from node.workers.git import Git, Unreadable
 from node.workers.objects.builder import Builder
 from node.workers.objects.calls import Refused
-from node.workers.objects.checkout import check_changes
 from node.workers.objects.lookup import content_of, valid
 from node.workers.objects.scratch import Merged, Scratch, scratch
 from node.workers.pulls.coverage import Coverage
@@ -55,8 +54,8 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
     if not forks:
         obstacle = "The branches have no history in common: close the request"
         return Landing(Assessment(forks, obstacle=obstacle))
-    with scratch(git, job.folder) as objects, git.reader() as reader:
-        work = _Merge(objects, reader, job.base, job.oid, forks)
+    with scratch(git, job.folder) as objects:
+        work = _Merge(objects, job.base, job.oid, forks)
         assessment = work.assess(job.diffs)
         if not assessment.tree or job.oid in forks:
             return Landing(assessment)
@@ -76,11 +75,8 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
 
 
 class _Merge:
-    def __init__(
-        self, objects: Scratch, reader: ObjectReader, base: str, head: str, forks: tuple[Oid, ...]
-    ) -> None:
+    def __init__(self, objects: Scratch, base: str, head: str, forks: tuple[Oid, ...]) -> None:
         self._objects = objects
-        self._reader = reader
         self._base = base
         self._head = head
         self._forks = forks
@@ -126,7 +122,7 @@ class _Merge:
         """Returns the tree that the diff makes of the base, or ``None`` if its commits are gone."""
         if diff.head == self._head and (diff.fork,) == self._forks:
             return merged
-        old, new = self._reader.contents(diff.fork, diff.head)
+        old, new = self._objects.reader.contents(diff.fork, diff.head)
         if old is None or new is None:
             return None
         try:
@@ -138,7 +134,7 @@ class _Merge:
 
     def land(self, tree: str, order: Order, builder: Builder) -> str:
         """Returns the base's new tip, whose tree is ``tree``. Raises ``Refused``."""
-        check_changes(self._objects.git, self._base, tree)
+        self._objects.check_changes(self._base, tree)
         committer = _signature(builder)
         if order.method == "rebase":
             return self._rebased(tree, committer)
@@ -198,7 +194,7 @@ class _Merge:
         return self._objects.git.output(*words).decode().split()
 
     def _read(self, oid: str) -> _Commit:
-        return _Commit(content_of(self._reader, oid))
+        return _Commit(content_of(self._objects.reader, oid))
 
     def _write(
         self,

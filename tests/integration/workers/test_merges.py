@@ -6,9 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from node.workers.git import Git, TooMuch
+from node.pulls.commits import Diff, Order
+from node.workers.git import OUTPUT_BYTES_MAX, Git, TooMuch
 from node.workers.objects import attributes
 from node.workers.objects.scratch import scratch
+from node.workers.pulls import operations
+from node.workers.pulls.jobs import PullJob
 from tests.support.in_process.clone import Clone
 from tests.support.pulls import team, text
 
@@ -124,6 +127,42 @@ def test_a_merge_is_refused_if_its_attributes_exceed_a_limit(tmp_path, monkeypat
     monkeypatch.setattr(attributes, limit, 1)
     with pytest.raises(TooMuch):
         history.by_worker()
+
+
+def test_a_reader_answers_nothing_after_an_object_that_is_too_large(tmp_path):
+    history = History(tmp_path, {"large": "x" * (OUTPUT_BYTES_MAX + 1)}, *APART)
+    with Git(str(history.bare)).reader() as reader:
+        for name in (f"{history.ours}:large", history.ours):
+            with pytest.raises(TooMuch):
+                reader.contents(name)
+
+
+def test_an_approved_merge_starts_at_most_seven_processes(tmp_path, monkeypatch):
+    history = History(tmp_path, {}, *APART)
+    folder = str(history.bare)
+    approved = Diff(history.clone.git("rev-parse", f"{history.ours}^"), history.theirs)
+    job = PullJob(
+        folder=folder,
+        copy=(),
+        rev=history.theirs,
+        oid=history.theirs,
+        operation="merge",
+        base=history.ours,
+        diffs=(approved,),
+        order=Order("merge", "bob", "bob", "Merge", None),
+    )
+    started = []
+    start = Git._start
+
+    def counted(git, words, errors):
+        started.append(words[0])
+        return start(git, words, errors)
+
+    monkeypatch.setattr(Git, "_start", counted)
+    landing = operations.run(Git(folder), job).landing
+    assert landing.commit
+    assert landing.assessment.equal == (approved,)
+    assert len(started) <= 7, started
 
 
 @pytest.mark.parametrize("method", ["merge", "squash", "rebase"])
