@@ -255,8 +255,8 @@ def _effect(effect: effects.Effect, done: str | None = None) -> Effect:
         text=effect.text,
         command=effect.command,
         revocable=effect.revocable,
-        transferable=bool(effect.handover),
+        transferable=effect.transferable,
         needs_choice=effect.needs_choice,
-        exposure=effect.exposure if effect.handover else "",
+        exposure=effect.exposure if effect.transferable else "",
         done=done or "",
     )

@@ -32,6 +32,7 @@ from node.access.state import AccessState
 from node.access.terms import maker_of
 from node.access.tokens import Token, sha256_of
 from node.catalog.repositories import requested_name
+from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
@@ -368,6 +369,9 @@ def allowed_by(access: AccessState, holder: str, credential: Made) -> tuple[Righ
 
     Its maker may know the secret. So it stops while the maker is disabled or removed, and the
     credential of a repository allows no more than its maker may do there.
+
+    The credential of an account stops only from level 9 on. An upgrade would otherwise lock out
+    everybody whom a departed admin has added. That level is refused while it would stop one.
     """
     problem = _disabled(access, holder)
     if problem:
@@ -376,11 +380,15 @@ def allowed_by(access: AccessState, holder: str, credential: Made) -> tuple[Righ
     maker = maker_of(credential)
     if maker in ("", holder):
         return may, ""
+    if "/" not in holder and not Feature.ISSUED_CREDENTIALS.allowed_at(access.level):
+        return may, ""
     maker = access.present_owner(maker)
     if has_left(access, maker):
         may = Right.NONE
     elif "/" in holder and access.user(maker):
-        may = min(may, _highest(access, maker, RepoId(holder)))
+        # The first role usually suffices, which saves a search of the maker's groups.
+        suffices = any(right >= may for right, _ in rights(access, maker, RepoId(holder)))
+        may = may if suffices else _highest(access, maker, RepoId(holder))
     if may is Right.NONE:
         return (
             may,

@@ -47,6 +47,7 @@ from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
 from node.common.bounded_dict import LruCache
+from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.refs import RefTable
 from node.protocol.model.table import Table
@@ -148,6 +149,8 @@ class AccessState:
     lists: Lists = field(default_factory=Lists, repr=False)
     """The catalog at the same version as the records, so that names and rights are consistent
     (N4)."""
+    level: int = HIGHEST
+    """The cluster's active level, which decides whose credentials stop with their maker."""
     _caches: _Caches = field(default_factory=_Caches, repr=False)
 
     def updated(self, blobs: Mapping[RefName, bytes | None]) -> "AccessState":
@@ -165,7 +168,7 @@ class AccessState:
         for tag, blob in rights.items():
             if blob is None:
                 _decoded.discard(tag)
-        return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists)
+        return AccessState(self.blobs.changed(rights), self.index.changed(terms), lists, self.level)
 
     def followed_by(
         self, blobs: Blobs, index: FrozenIndex, changed: Collection[RefName]

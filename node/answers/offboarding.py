@@ -108,7 +108,9 @@ class LeftoverPage(TypedDict):
 
     removed: list[Leftover]
     disabled: NotRequired[
-        Annotated[list[Leftover], "Disabled accounts whose credentials or hooks have stopped."]
+        Annotated[
+            list[Leftover], "Disabled accounts that have left something to revoke or hand over."
+        ]
     ]
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 

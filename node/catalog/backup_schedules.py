@@ -115,6 +115,8 @@ class Schedule(_Record, frozen=True):
     """Whether a systemd timer makes the backups. Its node then only reports them."""
     restored: bool = False
     """Whether the schedule comes from a backup of another cluster, and so waits for a takeover."""
+    by: str = ""
+    """The account that has set the schedule. It is empty for an operator, or if it is unknown."""
     running: ScheduledRun | None = None
     backup: Results = Results()
     verification: Results = Results()

@@ -72,10 +72,10 @@ class UpgradeRoutes:
         """Raise the cluster level. Older programs cannot run in the cluster afterwards. Safe to
         repeat. A 202 means that the nodes have begun the upgrade, and will finish it by
         themselves."""
+        level = (await read_json(request, _FinalizeBody, self._config)).level
         try:
-            state = await self._service.upgrade.finalize(
-                (await read_json(request, _FinalizeBody, self._config)).level
-            )
+            await self._service.offboarding.require_level_locks_nobody_out(level)
+            state = await self._service.upgrade.finalize(level)
         except UpgradeRefused as refusal:
             raise problem("upgrade-blocked", f"Nothing was changed. {refusal}.") from refusal
         return answer(_status(state), 202 if state.in_progress else 200)

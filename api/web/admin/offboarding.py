@@ -6,7 +6,7 @@ from starlette.responses import Response
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.offboarding.effects import HEADINGS, Effect
+from node.access.offboarding.effects import HEADINGS, Effect, revocation_costs
 from node.common.text.access_records import sentence_of
 from node.protocol.model.names import check_owner
 from node.service.offboarding.offboarding import OffboardingRequest
@@ -90,7 +90,11 @@ async def _confirmed(req: PageRequest, fields: Fields, message: str) -> Offboard
         "changes": changes,
         "needs_choice": needs_choice,
         "lacks_choice": lacks_choice,
-        "exposures": [each.exposure for each in effects if each.exposure and each.handover],
+        "costs": revocation_costs(
+            (each.record for each in effects if each.is_issued),
+            ends_backups=any(each.schedule for each in effects),
+        ),
+        "exposures": [each.exposure for each in effects if each.exposure and each.transferable],
         "previewed": successor,
         "rest": cursor and f"{_command(req, departure)} --dry-run",
         "asked": ("revoke", "successor", "previewed"),

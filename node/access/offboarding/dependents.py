@@ -8,6 +8,7 @@ from node.access import hook_rights, parts
 from node.access.changes import SettingChange
 from node.access.edit import Changed
 from node.access.hooks import short_name
+from node.access.offboarding.bucket import bucket_effects, scheduled_by
 from node.access.offboarding.created import weakened
 from node.access.offboarding.survey import Survey
 from node.access.records import Record, RecordRefused, Removed, RepositoryRecord, User
@@ -30,17 +31,25 @@ class ChoiceNeeded(RecordRefused):
     """Others may depend on what a departing account has created."""
 
     def __init__(self, name: str, what: str, *, removing: bool) -> None:
-        command = f"gitquorum user {'remove' if removing else 'disable'} {name}"
-        super().__init__(
-            f"others may depend on {what}: first choose between {command} --revoke and "
-            f"{command} --hand-over ACCOUNT, or use POST /-/departures/{name}"
-        )
+        super().__init__(f"others may depend on {what}: {choice_advice(name, removing=removing)}")
+
+
+def choice_advice(name: str, *, removing: bool) -> str:
+    command = f"gitquorum user {'remove' if removing else 'disable'} {name}"
+    return (
+        f"first choose between {command} --revoke and {command} --hand-over ACCOUNT, "
+        f"or use POST /-/departures/{name}"
+    )
 
 
 def require_settled(access: AccessState, changed: Changed, now: datetime, level: int) -> None:
     """Raises ``ChoiceNeeded`` if the edit disables or removes an account whose credentials or hooks
     for others are neither revoked nor handed over."""
     leavers = [name for name in changed if _departs(access.user(name), changed[name])]
+    for name in leavers:
+        for effect in bucket_effects(access, name):
+            if effect.needs_choice:
+                raise ChoiceNeeded(name, effect.text, removing=isinstance(changed[name], Removed))
     makers = [name for name in leavers if _has_created(access, name)]
     if not makers:
         return
@@ -101,12 +110,43 @@ def stopped_notes(
     found = list(dict.fromkeys(stopping()))
     if not found:
         return []
-    rest = [f"{len(found) - NAMED_MAX} more"] if len(found) > NAMED_MAX else []
-    named = "; ".join([*found[:NAMED_MAX], *rest])
+    named = _some(found, "; ")
     return [
         f"these lose access together with their creator: {named}. To keep one, rotate the token, "
         "adopt the webhook, or remove the key, CI job or mirror and add it again"
     ]
+
+
+def demotion_notes(access: AccessState, changed: Changed) -> Iterator[str]:
+    """Tells the caller what a former cluster admin keeps. It goes on working, because others would
+    otherwise be locked out."""
+    for name, after in changed.items():
+        before = access.user(name)
+        if not (before and before.admin and isinstance(after, User)) or after.admin:
+            continue
+        holders = (
+            holder
+            for former in access.names_of(name)
+            for holder in islice(access.names(Term.MAKER, former), EXAMINED_MAX)
+        )
+        accounts = [holder for holder in holders if "/" not in holder and holder != name]
+        if accounts:
+            yield (
+                f"{name} may still know the credentials that {name} issued to {_some(accounts)}. "
+                f"To list them: gitquorum user disable {name} --dry-run. To replace one: "
+                "gitquorum token rotate NAME --user ACCOUNT"
+            )
+        schedule = scheduled_by(access, name)
+        if schedule:
+            yield (
+                f"the backups keep sending all code to {schedule.plan.destination}, which {name} "
+                "chose. To replace that bucket: gitquorum schedule-backup URL"
+            )
+
+
+def _some(texts: Sequence[str], separator: str = ", ") -> str:
+    rest = [f"{len(texts) - NAMED_MAX} more"] if len(texts) > NAMED_MAX else []
+    return separator.join([*texts[:NAMED_MAX], *rest])
 
 
 def _departs(before: User | None, after: Record | None) -> bool:

@@ -3,10 +3,12 @@ Every front end shows these sentences as they are."""
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
+from shlex import quote
 from typing import Any, Literal
 
 from node.access.state import AccessState
 from node.answers.offboarding import Fate, Kind
+from node.catalog.backup_schedules import Schedule
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import Lock
 
@@ -19,6 +21,7 @@ HEADINGS: Mapping[Fate, str] = {
     "unknown": "Not checked",
 }
 """In the order in which they are shown."""
+ACCOUNTS_NAMED = 20
 
 
 @dataclass(frozen=True, slots=True)
@@ -38,6 +41,8 @@ class Effect:
     handover: Patch | None = None
     lock: tuple[RepoId, Lock] | None = None
     """A lock with its repository's ID. Revoking releases it."""
+    schedule: Schedule | None = None
+    """A backup schedule, which can be removed or handed over."""
     trashed: RepoId | None = None
     """The ID of a repository in the trash.
     If it is set, the patches apply to the settings that its listing has saved."""
@@ -50,13 +55,49 @@ class Effect:
 
     @property
     def revocable(self) -> bool:
-        return bool(self.revocation or self.lock)
+        return bool(self.revocation or self.lock or self.schedule)
+
+    @property
+    def transferable(self) -> bool:
+        return bool(self.handover or self.schedule)
+
+    @property
+    def is_issued(self) -> bool:
+        """Whether this is a credential with which another account signs in."""
+        return self.kind in ("token", "key") and "/" not in self.record and self.revocable
 
     def remedy(self, *, revoke: bool, hand_over: bool) -> Literal["revoked", "handed over"] | None:
         """Chooses the remedy. If both are wanted, only what cannot be revoked is handed over."""
         if revoke and self.revocable:
             return "revoked"
-        return "handed over" if hand_over and self.handover else None
+        return "handed over" if hand_over and self.transferable else None
+
+
+def revocation_costs(issued_to: Iterable[str], *, ends_backups: bool) -> list[str]:
+    """Says what revoking costs people other than the leaver, and how to make up for it."""
+    accounts = sorted(set(issued_to))
+    costs = []
+    if accounts:
+        named = ", ".join(accounts[:ACCOUNTS_NAMED])
+        if len(accounts) > ACCOUNTS_NAMED:
+            named += f" and {len(accounts) - ACCOUNTS_NAMED:,} more"
+        costs.append(
+            f"these accounts lose credentials, and may be locked out: {named}; "
+            "to let one in again, a cluster admin or an operator runs: "
+            "gitquorum token create NAME --user ACCOUNT --may all"
+        )
+    if ends_backups:
+        costs.append("the backups to the bucket end; to resume them: gitquorum schedule-backup URL")
+    return costs
+
+
+def replacement_advice(token: str, leaver: str) -> str:
+    """Tells a cluster admin how to keep access if the token in use comes from the leaver."""
+    label = token.partition("/")[2].removesuffix("~")
+    return (
+        f"your token would be revoked too, because {leaver} created it; first sign in with a new "
+        f"one, for example with: gitquorum token rotate {quote(label)} --days 365"
+    )
 
 
 def joined(patches: Iterable[Patch]) -> dict[str, Any]:

@@ -9,7 +9,7 @@ from urllib.parse import quote
 
 import typer
 
-from node.access.offboarding.effects import HEADINGS
+from node.access.offboarding.effects import HEADINGS, replacement_advice, revocation_costs
 from node.answers.access import SettingChange, WhoAmI
 from node.answers.offboarding import DeparturePage, Effect
 from node.client.errors import CommandError, Exit
@@ -54,7 +54,10 @@ def _choices(
         bool,
         typer.Option(
             "--revoke",
-            help="Revoke the credentials, webhooks and mirrors that it created, and its locks.",
+            help=(
+                "Revoke the credentials, webhooks, mirrors and backup schedule that it created, "
+                "and its locks."
+            ),
         ),
     ] = False,
     hand_over: Annotated[
@@ -99,9 +102,8 @@ def disable(
         leaving.report({"account": account, "disabled": False}, "nothing was changed")
         return
     leaving.require_choice(f"{account} was not disabled")
-    derived = leaving.derived if choices.revoke else 0
-    if derived:
-        consent(f"Disable {account}, and also revoke {derived:,} derived credentials?")
+    if choices.revoke and leaving.affects_others:
+        consent(f"Disable {account}, and also revoke what others use, as listed above?")
     else:
         confirm(f"Disable {account}?")
     is_own = leaving.is_own()
@@ -243,6 +245,8 @@ class _Departure:
                 lines.append(f"  {printable(effect['text'])}")
                 if effect["command"]:
                     lines.append(f"      {printable(effect['command'])}")
+        if self.choices.revoke:
+            lines += costs_of("After revoking:", effects)
         if self.choices.successor:
             kept = (each for each in effects if not (self.choices.revoke and each["revocable"]))
             lines += _exposures("After the handover:", kept)
@@ -266,21 +270,27 @@ class _Departure:
         effects = [each for each in self._effects.values() if each.get("needs_choice")]
         if self.choices.settles or not effects:
             return
-        command = self._command + (" --yes" if self._action == "remove" else "")
+        command = f"{self._command} --yes"
         lines = [
             f"{failed}, because others may depend on what {self.name} created; choose one:",
             f"  {command} --revoke",
             f"  {command} --hand-over ACCOUNT",
+            *costs_of("After revoking:", self._effects.values()),
             *_exposures("After a handover:", effects),
         ]
+        caller = get(self.url, "/whoami").body_as(WhoAmI).get("name", "")
+        if any(f"{each['record']}/{each['name']}" == caller for each in effects):
+            lines.append(f"With --revoke, {replacement_advice(caller, self.name)}")
         raise CommandError("\n".join(lines), Exit.USAGE)
 
     @property
-    def derived(self) -> int:
-        """The number of credentials that others may have created, with tokens from the account."""
-        return sum(
+    def affects_others(self) -> bool:
+        """Whether revoking ends backups, takes credentials from accounts, or takes those that were
+        created with a token from the leaver."""
+        effects = self._effects.values()
+        return bool(costs_of("", effects)) or any(
             each["kind"] in CREDENTIAL_KINDS and each["fate"] == "survives"
-            for each in self._effects.values()
+            for each in effects
             if "needs_choice" in each
         )
 
@@ -371,6 +381,7 @@ class _Departure:
             count = sum(effect["done"] == done for effect in effects)
             if count:
                 lines.append(f"{words}: {count:,} of the above")
+        lines += costs_of("From now on:", (each for each in effects if each["done"] == "revoked"))
         left = [effect for effect in effects if not effect["done"]]
         count = sum(effect["revocable"] for effect in left)
         if count:
@@ -388,6 +399,17 @@ class _Departure:
         self._output.result(
             result | more | {"dry_run": self.choices.dry_run, "effects": effects}, "\n".join(lines)
         )
+
+
+def costs_of(heading: str, effects: Iterable[Effect]) -> list[str]:
+    """Lists what it costs others if these effects are revoked."""
+    revocable = [each for each in effects if each["revocable"]]
+    holders = (each["record"] for each in revocable if each["kind"] in CREDENTIAL_KINDS)
+    costs = revocation_costs(
+        (holder for holder in holders if "/" not in holder),
+        ends_backups=any(each["kind"] == "setting" for each in revocable),
+    )
+    return [heading, *(f"  {each}" for each in costs)] if costs else []
 
 
 def _exposures(heading: str, effects: Iterable[Effect]) -> list[str]:

@@ -6,6 +6,7 @@ The caller's own credentials are revoked last, because the command uses one of t
 from collections.abc import Mapping
 
 from node.access import links
+from node.access.offboarding.effects import revocation_costs
 from node.answers.access import WhoAmI
 from node.answers.offboarding import TrashRevocations
 from node.answers.records import ShownRecord
@@ -34,7 +35,9 @@ def revoke_all(url: str, holder: str, output: Output, consent: Consent) -> None:
     created = created_by(everything, holder)
     if created:
         listed = (f"  the {each.kind} {each.label} of {each.holder}" for each in created)
-        output.progress("\n".join((f"{holder} created these for others:", *listed)))
+        accounts = (each.holder for each in created if "/" not in each.holder)
+        costs = revocation_costs(accounts, ends_backups=False)
+        output.progress("\n".join((f"{holder} created these for others:", *listed, *costs)))
         consent("Revoke these too?")
 
     own = {holder: _revocation(holder)}

@@ -9,6 +9,7 @@ from node.answers.offboarding import Leftover, LeftoverPage
 from node.checks.check import Check
 from node.client.errors import CommandError
 from node.client.rest import NodeSilent, get_pages
+from node.command.access.offboarding import costs_of
 from node.command.doctor.statuses import Statuses
 
 PAGES_MAX = 10
@@ -42,7 +43,7 @@ def left_behind(statuses: Statuses, *, every: bool) -> list[Check]:
 
 def _stopped(left: Leftover) -> Check:
     name = left["name"]
-    detail = f"{name} is disabled, so these have stopped: {_listed(left)}"
+    detail = f"{name} is disabled, and has left: {_listed(left)}"
     fix = (
         f"review them with gitquorum user disable {name} --dry-run, and then replace that option "
         "with --revoke or --hand-over ACCOUNT"
@@ -64,6 +65,12 @@ def _check(left: Leftover) -> Check:
 
     command = f"gitquorum user remove {name}"
     review = f"review it with {command} --dry-run"
+    if costs_of("", left["effects"]):
+        fix = (
+            f"{review} --revoke, because others depend on it; then choose between --revoke and "
+            "--hand-over ACCOUNT"
+        )
+        return Check("removed names", "note", detail, fix)
     if not successor:
         fix = (
             f"{review}; no cluster admin is left, "

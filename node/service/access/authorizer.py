@@ -127,8 +127,8 @@ class Access:
         stamp: StampFile | None = None,
         index_folder: IndexFolder | None = None,
     ) -> None:
-        self.state = AccessState()
-        self.stored = self.state
+        self._state = AccessState()
+        self.stored = self._state
         """Like ``state``, but includes the rights even in an open cluster.
         A rename must still update those rights."""
         self.refs = EMPTY
@@ -171,6 +171,14 @@ class Access:
         )
         self._on_disk = False
         """Whether names and rights are kept on disk instead of in memory (N7)."""
+
+    @property
+    def state(self) -> AccessState:
+        """The loaded records. The level can rise although they do not change."""
+        level = self._storage.journal.levels.current.active
+        if self._state.level != level:
+            self._state = replace(self._state, level=level)
+        return self._state
 
     async def close(self) -> None:
         await self._tasks.end()
@@ -705,7 +713,7 @@ class Access:
                 stored = replace(followed.rights, lists=lists)
                 read = {**read, **followed.changed}
             if stored is not self.stored:
-                self.state = AccessState(lists=stored.lists) if self.open else stored
+                self._state = AccessState(lists=stored.lists) if self.open else stored
                 self.stored = stored
                 self.changed.set()
             self._unread = frozenset(

@@ -34,7 +34,7 @@ from node.access.edit import (
 from node.access.hooks import Deleted, Hook
 from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
 from node.access.new_tokens import TokenRequest as TokenRequest
-from node.access.offboarding.dependents import require_settled, stopped_notes
+from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
     KEYS_TAG,
@@ -269,6 +269,7 @@ class AccessEdits:
                 require_settled(access, changed, self._access.now, self._levels.current.active)
             result.changes = changes_of(access, changed)
             notes[:0] = stopped_notes(access, changed, result.changes, who, self._access.now)
+            notes.extend(demotion_notes(access, changed))
             result.basis = present_basis(access, now)
             return changed
 

@@ -9,6 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from node.access.basis import BasisChanged
+from node.access.hooks import OPERATOR
 from node.access.records import RecordRefused
 from node.answers.backups import BucketLocation, ScheduledBackup
 from node.catalog.backup_schedules import (
@@ -90,13 +91,16 @@ class BackupSchedules:
         self.check(plan)
         box = secrets and encrypt_secret(secrets, await self._keys())
         now_ms = self._env.clock.wall_ms()
+        maker = actor.partition("/")[0]
+        if maker == OPERATOR or not self._levels.current.allows(Feature.SCHEDULE_MAKERS):
+            maker = ""
 
         def edit(earlier: Schedule | None) -> Schedule:
             present = earlier.plan if earlier else None
             # An earlier attempt of this request may have stored the plan.
             if basis and basis != basis_of_plan(present) and present != plan:
                 raise BasisChanged
-            return planned(earlier, plan, box, now_ms, is_empty=is_empty)
+            return replace(planned(earlier, plan, box, now_ms, is_empty=is_empty), by=maker)
 
         await self.change(actor, plan.key, edit)
         log.info("backup scheduled", destination=plan.destination, account=actor)

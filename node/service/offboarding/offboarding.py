@@ -11,24 +11,27 @@ from collections.abc import AsyncGenerator, Callable, Sequence
 from contextlib import aclosing
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import NamedTuple
 
 from node.access.changes import SettingChange, changes_of
 from node.access.edit import edited
+from node.access.offboarding.bucket import bucket_effects, settled_schedule
 from node.access.offboarding.credentials import revocations, saved_settings
-from node.access.offboarding.effects import Effect, Patch, joined
+from node.access.offboarding.dependents import choice_advice
+from node.access.offboarding.effects import Effect, Patch, joined, replacement_advice
 from node.access.offboarding.removed import account_names, is_removed
 from node.access.offboarding.survey import Section, Survey
 from node.access.records import Group, RecordRefused, Removed, User, tag_of
 from node.access.rules import Credential, Right, Who, has_left
 from node.access.state import AccessState
 from node.access.terms import maker_of
-from node.catalog.backup_schedules import BUCKET_KEY, schedules_in
 from node.catalog.index import Kind
 from node.config import Config
+from node.membership.upgrade import UpgradeRefused
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import OutcomeKind
+from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.queries import HOLDERS_MAX, LockQuery
@@ -145,6 +148,12 @@ class Offboarding:
         changes += await write_in_steps(
             self._edits, by, _remedies(departure, page.effects, in_trash=False), survey.access
         )
+        for effect in page.effects:
+            if effect.schedule and departure.settles:
+                heir = "" if departure.revoke else departure.successor
+                await self._writer.update(
+                    who.name, partial(settled_schedule, effect.schedule, heir)
+                )
         for repository, lock in (
             effect.lock for effect in page.effects if effect.lock and departure.revoke
         ):
@@ -217,6 +226,8 @@ class Offboarding:
                     found[name] = [each for each in effects if each.revocable or each.handover]
                 else:
                     found[name] = [each for each in effects if each.needs_choice]
+                # Only the first effects are shown, and revoking these would lock somebody out.
+                found[name].sort(key=lambda each: not (each.is_issued or each.schedule))
             if examined >= EXAMINED_MAX or len(found) >= REMOVED_MAX:
                 continue_after = name
                 break
@@ -231,6 +242,30 @@ class Offboarding:
                 found[holder.name].append(holder.locked(repository, lock))
 
         return {name: effects for name, effects in found.items() if effects}, continue_after
+
+    async def require_level_locks_nobody_out(self, level: int) -> None:
+        """Raises ``UpgradeRefused`` if that level would stop the credential of an enabled account,
+        because an admin who has left has issued it. The caller checks rights."""
+        active = self._journal.levels.current.active
+        feature = Feature.ISSUED_CREDENTIALS
+        if feature.allowed_at(active) or not feature.allowed_at(level):
+            return
+        await self._access.try_refresh()
+        access = self._access.state
+        for name in account_names(access):
+            await asyncio.sleep(0)
+            if access.present_owner(name) != name or not has_left(access, name):
+                continue
+            removing = is_removed(access, name)
+            survey = Survey(access, name, self._access.now, active, removing=removing)
+            for _, effects in chain(survey.created(""), survey.created_in_parts("")):
+                for effect in effects:
+                    if effect.is_issued and not has_left(access, effect.record):
+                        raise UpgradeRefused(
+                            f"Level {feature.level} would stop {effect.text}, because {name} has "
+                            f"left: {choice_advice(name, removing=removing)}"
+                        )
+                await asyncio.sleep(0)
 
     async def _admit(self, by: Credential) -> Who:
         who = await self._access.require(by, Right.ADMIN)
@@ -262,10 +297,7 @@ class Offboarding:
         own = access.token(by.sha256)
         is_leavers = own and access.present_owner(maker_of(own.token)) == name != own.holder
         if departure.revoke and is_leavers:
-            raise RecordRefused(
-                f"your token {who.name} would be revoked, because {name} created it: sign in "
-                "with a new one from gitquorum token create NAME --may all"
-            )
+            raise RecordRefused(replacement_advice(who.name, name))
         return Survey(
             access,
             name,
@@ -330,13 +362,7 @@ class Offboarding:
         if isinstance(record, User) and self._cluster.catalog.index.page(Kind.OUTPOSTS, "", 1):
             text = f"any push by {name} that is still at an outpost: it becomes a conflict ref"
             effects.append(Effect("stops", "cluster", "", "outposts", text))
-        schedule = schedules_in(survey.access.lists).get(BUCKET_KEY)
-        if schedule and isinstance(record, User) and record.admin:
-            text = (
-                f"the backup schedule to {schedule.plan.destination}; if {name} can read that "
-                "bucket, replace it with gitquorum schedule-backup"
-            )
-            effects.append(Effect("survives", "setting", "", "backups", text))
+        effects += bucket_effects(survey.access, name)
         yield "!", effects
 
     async def _records(self, survey: Survey, after: str) -> _Found:

@@ -98,7 +98,7 @@ async def test_revoking_reaches_what_was_created_with_a_token_of_the_person(it):
     third = await it.secret("token create third --repo acme/web", second)
     unrelated = await it.secret("token create other --user bot")
     refusal = (await it.run("user disable bob --revoke --yes", token=first, code=2)).err
-    assert "bot/first would be revoked, because bob created it" in refusal
+    assert "gitquorum token rotate first --days 365" in refusal
     await it.run("user disable bob --revoke --yes")
     for token in first, second, third:
         assert not await it.works(token)

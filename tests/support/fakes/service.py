@@ -174,6 +174,9 @@ class FakeOffboarding:
     async def leftovers(self, by, after):
         return {}, None
 
+    async def require_level_locks_nobody_out(self, level):
+        pass
+
 
 @dataclass
 class FakeService:

@@ -176,7 +176,7 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
         await world.move("eve/web", ["secret"])
         await world.settle(0.001)
         # As if the sender had missed the change.
-        access.state = old
+        access._state = old
         access.refs = refs
         access._loaded = taken
         await world.settle()

@@ -37,7 +37,7 @@ async def work_beside(count, monkeypatch):
         )
         for box in world.boxes.values():
             # Writing this many records through the protocol would take minutes.
-            box.service.access.state = both
+            box.service.access._state = both
             box.cursors.cursors |= {
                 (f"{name}@1", *hook.repos): HookCursor(f"{name}@1", *hook.repos, 2, 2)
                 for name, hook in idle.items()

@@ -1,0 +1,118 @@
+"""The departure of the cluster admin who has added everybody locks nobody else out unawares."""
+
+import io
+import json
+import re
+
+import pytest
+
+from node.catalog.backup_schedules import BUCKET_KEY, Plan
+from node.command.doctor import leftovers
+from node.protocol.levels import HIGHEST, Levels
+from tests.integration.service.test_lockouts import Company
+from tests.support.in_process.runtime import A
+from tests.support.in_process.site import site, words
+from tests.support.in_process.terminal import terminal
+
+LOCKED_OUT = "may be locked out: carol, dan;"
+
+
+@pytest.fixture
+async def it(tmp_path, capsys, monkeypatch):
+    """Ada has added the cluster admin Carol, and Dan."""
+    monkeypatch.setattr("sys.stdin", io.StringIO())
+    async with site(tmp_path) as web, terminal(web, capsys) as shell:
+        company = Company(web, shell)
+        company.ada = (await web.account("ada", admin=True)).token
+        company.carol = await company.secret("user add carol --admin", company.ada)
+        company.dan = await company.secret("user add dan", company.ada)
+        yield company
+
+
+def printed(text, start):
+    """Returns the first command in a message that begins with these words."""
+    return re.search(rf"gitquorum ({start}.*)", text)[1]
+
+
+def at_level_8(it):
+    it.web.cluster[A].journal.levels.current = Levels(HIGHEST, 8, 8, 8)
+
+
+async def test_the_printed_commands_lock_her_out_and_say_who_else_is(it):
+    refusal = (await it.run("user disable ada --yes", token=it.carol, code=2)).err
+    assert LOCKED_OUT in refusal
+    carol = await it.secret(printed(refusal, "token rotate"), it.carol)
+    said = (await it.run(printed(refusal, "user disable"), token=carol)).out
+    assert LOCKED_OUT in said.partition("ada is locked out")[2]
+    for token in it.ada, it.carol, it.dan:
+        assert not await it.works(token)
+    remedy = printed(said, "token create").replace("NAME", "new").replace("ACCOUNT", "dan")
+    assert await it.works(await it.secret(remedy, carol))
+
+
+async def test_revoking_the_tokens_of_other_accounts_needs_consent(it):
+    refused = await it.run("user disable ada --revoke", code=2)
+    assert LOCKED_OUT in refused.out
+    assert LOCKED_OUT in (await it.run("token revoke --all --user ada", code=2)).err
+    assert await it.works(it.dan)
+    boss = await it.web.account("boss", admin=True)
+    assert LOCKED_OUT in words(await boss.post("/-/admin/accounts/ada", {"do": "disable"}))
+
+
+@pytest.mark.parametrize(("action", "patch"), [("disable", {"disabled": True}), ("remove", None)])
+async def test_an_upgrade_waits_for_the_choice_about_the_tokens_that_she_issued(it, action, patch):
+    at_level_8(it)
+    await it.shell.rest("PATCH", "/access?settle_later=true", {"ada": patch})
+    assert await it.works(it.carol)
+    refusal = (await it.run("upgrade finalize --yes", token=it.carol, code=1)).err
+    assert "would stop the token first of carol" in refusal
+    assert f"gitquorum user {action} ada --hand-over ACCOUNT" in refusal
+
+    await it.run(f"user {action} ada --hand-over carol --yes", token=it.carol)
+    await it.run("upgrade finalize --yes", token=it.carol)
+    assert it.web.service.access.state.level == HIGHEST
+    assert await it.works(it.dan)
+
+
+async def test_doctor_offers_no_command_that_locks_others_out(it):
+    await it.shell.rest("PATCH", "/access?settle_later=true", {"ada": None})
+    (left,) = (await it.shell.rest("GET", "/-/departures")).body["removed"]
+    check = leftovers._check(left)
+    assert "--yes" not in repr(check)
+    assert "--dry-run --revoke" in check.fix
+
+
+async def test_a_demotion_names_the_accounts_whose_tokens_she_may_know(it):
+    said = (await it.run("user edit ada --no-admin")).err
+    assert "the credentials that ada issued to carol, dan." in said
+
+
+@pytest.mark.parametrize("choice", ["--revoke", "--hand-over root"])
+async def test_a_schedule_that_an_admin_has_set_needs_a_choice(it, choice):
+    backups = it.web.service.backups
+    await backups.set("carol/first", Plan("s3://carols/git"), "")
+    answer = await it.shell.rest("PATCH", "/access", {"carol": {"disabled": True}})
+    assert answer.status == 422
+    refusal = (await it.run("user disable carol --yes", code=2)).err
+    assert "keep sending all code to s3://carols/git" in refusal
+    assert "the backups to the bucket end" in refusal
+
+    result = json.loads((await it.run(f"user disable carol {choice} --yes --json")).out)
+    assert result["disabled"]
+    await backups.refresh()
+    makers = {key: each.by for key, each in backups.current.items()}
+    assert makers == ({} if choice == "--revoke" else {BUCKET_KEY: "root"})
+
+
+async def test_the_schedule_of_another_admin_stays(it):
+    backups = it.web.service.backups
+    await backups.set("ada/browser", Plan("s3://company/git"), "")
+    await it.run("user disable carol --revoke --yes")
+    await backups.refresh()
+    assert backups.current[BUCKET_KEY].by == "ada"
+
+
+async def test_the_maker_of_a_schedule_is_not_written_at_level_8(it):
+    at_level_8(it)
+    await it.web.service.backups.set("ada/browser", Plan("s3://company/git"), "")
+    assert b'"by"' not in it.web.service.access.state.lists.cluster[BUCKET_KEY]
