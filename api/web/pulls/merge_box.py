@@ -21,7 +21,7 @@ from api.web.pull_forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
 from node.access.rules import client_of
 from node.ports.errors import Busy
-from node.pulls.people import may_be_asked
+from node.pulls.people import disqualification, may_be_asked
 from node.pulls.records import Method, Pull, Review
 from node.pulls.requirements import Lack, Unmet, needs_squash, standing_verdicts
 from node.service.pulls import branches
@@ -40,6 +40,8 @@ class Reviewer(NamedTuple):
     counts: bool = False
     why_not: str = ""
     """Why an approval does not count. It is empty too while there is no result to approve."""
+    is_barred: bool = False
+    """Whether another approval by this reviewer would not count either."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,8 +147,14 @@ def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterato
         has_access = may_be_asked(access, name, req.register.repository)
         reviewer = Reviewer(name, review, name in asked, has_access)
         if review and judged:
-            why_not = judged.judgment.ignored.get(review.id, "")
-            yield reviewer._replace(counts=name in judged.judgment.approvers, why_not=why_not)
+            case, judgment = judged
+            why_not = judgment.ignored.get(review.id, "")
+            bar = why_not and disqualification(
+                access, case.pull, name, case.repository, case.makers
+            )
+            yield reviewer._replace(
+                counts=name in judgment.approvers, why_not=why_not, is_barred=bool(bar)
+            )
         else:
             yield reviewer._replace(counts=name in counted_at_merge)
 
