@@ -47,6 +47,14 @@ async def test_an_approver_whom_the_rule_does_not_list_counts_nowhere(t):
     assert "carol approved (did not count)" in (await visit(t, "bob", PULL)).words
 
 
+async def test_the_box_does_not_offer_to_ask_a_pusher_again(t):
+    await t.review(1)
+    await t.write("topic", "more", "1\n")
+    assert "Ask again" in (await visit(t, "bob", PULL)).words
+    await t.write("topic", "hers", "1\n", by=t.carol)
+    assert "Ask again" not in (await visit(t, "bob", PULL)).words
+
+
 async def test_no_list_calls_one_of_two_approvals_enough(t):
     await t.protect(approvals=2)
     await t.review(1)
