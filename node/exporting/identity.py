@@ -34,7 +34,10 @@ def bind(
     answer = get(url, f"/api/v3{path_of(repository)}", local=local)
     if answer.status == 404:  # the fetch reports that
         return
-    found = answer.require(f"{repository} cannot be read", Identified)
+    try:
+        found = answer.require(f"{repository} cannot be read", Identified)
+    except CommandError as error:  # a failed fetch has the same exit code
+        raise CommandError(str(error)) from error
     noted = copy.run("config", "--default=", SETTING)
     is_other = noted != identity_of(found) if noted else _is_older(copy, found)
     if is_other and not new and copy.run("for-each-ref", "--count=1"):
