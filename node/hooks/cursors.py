@@ -14,7 +14,8 @@ import structlog
 
 from node.ports.errors import StorageError
 from node.ports.hooks import Checkpoint, CursorFile, CursorKey
-from node.protocol.messages import UNSET, HookCursor, MirrorProgress
+from node.protocol.messages import HookCursor, MirrorProgress
+from node.protocol.unset import UNSET
 
 PRUNED_MAX = 1000
 """The number of hooks that one call of ``prune`` examines."""

@@ -17,8 +17,9 @@ from msgspec import json
 
 from node.ports.errors import StorageError
 from node.ports.hooks import Checkpoint, CursorKey
-from node.protocol.messages import UNSET, HookCursor, MirrorProgress
+from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import RepoId
+from node.protocol.unset import UNSET
 
 FILE = ".hooks.sqlite"
 
