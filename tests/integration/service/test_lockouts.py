@@ -8,37 +8,16 @@ from datetime import timedelta
 import pytest
 
 from node.config import Issuer
+from tests.support.in_process.company import Company
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group
 from tests.support.values.ssh import public_line
 
 
-class Company:
-    """Bob is an admin of ``acme/web``, and has created its token ``ci``."""
-
-    def __init__(self, web, shell):
-        self.web = web
-        self.shell = shell
-        self.run = shell.run
-
-    async def json(self, line, token=None):
-        return json.loads((await self.run(f"{line} --json", token=token)).out)
-
-    async def secret(self, line, token=None):
-        return (await self.json(line, token))["token"]
-
-    async def works(self, token):
-        await self.web.service.access.refresh()
-        return (await self.shell.rest("GET", "/whoami", token=token)).ok
-
-    async def record(self, name):
-        await self.web.service.access.refresh()
-        return self.web.service.access.state.record(name)
-
-
 @pytest.fixture
 async def it(tmp_path, capsys):
+    """Bob is an admin of ``acme/web``, and has created its token ``ci``."""
     async with site(tmp_path) as web, terminal(web, capsys) as shell:
         company = Company(web, shell)
         company.bob = (await web.account("bob")).token
