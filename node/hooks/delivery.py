@@ -54,8 +54,10 @@ class AccessRecords(Protocol):
     """The methods of ``service/access/authorizer.py`` that webhooks need.
     That module belongs to a higher layer."""
 
-    state: AccessState
     refs: RefTable
+
+    @property
+    def state(self) -> AccessState: ...
 
     @property
     def known(self) -> bool: ...
