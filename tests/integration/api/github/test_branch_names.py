@@ -9,10 +9,11 @@ import pytest
 from node.access.short_names import HIDING_PREFIXES
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from tests.support.github import WEB, Api
+from tests.support.in_process import outposts
 from tests.support.in_process.site import site
 from tests.support.in_process.ssh_listener import ssh_site
 from tests.support.in_process.terminal import terminal
-from tests.support.pulls import team, text
+from tests.support.pulls import Team, team, text
 from tests.support.values.git import git
 
 pytestmark = pytest.mark.usefixtures("unpaced_queries")
@@ -188,3 +189,19 @@ async def test_a_backup_and_a_restore_keep_a_withheld_tag(tmp_path, capsys):
         api = Api(there, token=shell.token)
         assert (await api.get("commits/refs/tags/release/1"))["sha"] == unreviewed
         assert (await api.get("commits/release/1"))["sha"] != unreviewed
+
+
+async def test_an_outpost_withholds_the_tag_too(tmp_path):
+    async with outposts.world(tmp_path) as w:
+        t = Team(w.site, w.tokens)
+        await t.branch("release/1")
+        await t.branch("mine")
+        await create(t.bob, "refs/tags/release/1", await t.write("mine", "text", "unreviewed\n"))
+        await w.site.edit({WEB: {"protect": {RELEASES: {"approvals": 1}}}})
+        await w.add_outpost()
+        assert "refs/tags/release/1" in await w.equal()
+
+        bob = await w.clone("bob", w.leader())
+        listed = str(await bob.git("ls-remote", "origin"))
+        assert "refs/heads/release/1" in listed
+        assert "refs/tags/release/1" not in listed
