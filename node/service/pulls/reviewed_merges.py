@@ -58,13 +58,16 @@ class ReviewedMerges:
             return []
 
         pulls = [each.pull for each in stored]
-        had_it = await quarantine.containing(commit, {pull.base_oid for pull in pulls})
+        # The results are asked for again, so that no merge qualifies if git fails.
+        ends = {pull.base_oid for pull in pulls}
+        ends |= {pull.evidence.commit for pull in pulls if pull.evidence}
+        having = await quarantine.containing(commit, ends)
         merges = []
         for pull in pulls:
             evidence = pull.evidence
             if not evidence or evidence.approvals_required is None or evidence.exempt:
                 continue
-            if pull.base_oid not in had_it:
+            if evidence.commit in having and pull.base_oid not in having:
                 approvals = len(evidence.approvers)
                 merges.append(ReviewedMerge(pull.base_ref, evidence.commit, approvals))
         return merges

@@ -44,7 +44,7 @@ async def containing(
     git: Git, repository: Path, quarantine: str | None, commit: Oid, tips: Collection[Oid]
 ) -> list[Oid]:
     """Runs git to find the tips that have ``commit`` in their history, ancestors first.
-    It skips those that are missing."""
+    It skips those that are missing, and finds none if git fails."""
     wanted = frozenset(tips)
     found = [commit] if commit in wanted else []
     order = ["--topo-order", "--reverse"]
