@@ -137,7 +137,8 @@ def sweep(
     copies = remaining_copies(url, before["repo_id"]) if now else []
     remaining = {"remaining_copies": [asdict(each) for each in copies]} if now else {}
     keeps_orphans = not orphans and bool(preview and preview["orphans"]["count"])
-    warning = list(_warning(copies, keeps_orphans=keeps_orphans)) if now else []
+    places = _warning(copies, keeps_orphans=keeps_orphans, names_commits=bool(commits))
+    warning = list(places) if now else []
     if preview and dry_run:
         planned = {**preview, "delete_orphans": orphans, **remaining}
         show_dry_run(planned, statement + warning, output)
@@ -199,13 +200,16 @@ def _checked(commits: list[str]) -> list[str]:
     return commits
 
 
-def _warning(copies: list[RemainingCopy], *, keeps_orphans: bool) -> Iterator[str]:
+def _warning(
+    copies: list[RemainingCopy], *, keeps_orphans: bool, names_commits: bool
+) -> Iterator[str]:
     yield "What the sweep removes can remain in:"
     if keeps_orphans:
         yield "  the large files of refused pushes, which are orphans: see --delete-orphans"
     for each in copies:
         yield printable(f"  {each.place}: {each.advice}")
-    yield "  the commits of pull requests, also closed ones: name the secret's commit with --commit"
+    which = "any other commit that has it" if names_commits else "the secret's commit"
+    yield f"  the commits of pull requests, also closed ones: name {which} with --commit"
     yield "  the comments of pull requests that quote it: delete those, and sweep again"
     yield "  forks, unscheduled backups and clones; a clone can also push it again"
 

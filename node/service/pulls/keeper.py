@@ -8,13 +8,14 @@ module makes the writes that no person asks for:
     before a garbage collection     each record takes the commits that it names, and that still
                                     exist. Records from before level 9 have none
     before ``repo sweep --now``     records release their replaced heads, and the commits that
-                                    contain those that the admin has named
+                                    contain those that the admin has named, or copies of them
 """
 
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence, Set
 from contextlib import aclosing
 from dataclasses import dataclass, field
 from functools import partial
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -71,6 +72,21 @@ class Plan:
         safe = {*stored.kept, *tips_of(register, pull)}
         kept = {oid for oid in wanted if oid in safe or oid in self.found}
         return Record(pull, stored.comment_oids, {oid for oid in kept if oid not in self.released})
+
+
+class _Merge(NamedTuple):
+    """A squash or a rebase lands a copy of the head's changes, with any secret in them."""
+
+    base: Oid
+    head: Oid
+    landed: Oid
+
+    def copies(self, released: Set[Oid]) -> Set[Oid]:
+        """Returns the other of the two commits, if the secret has come with one of them."""
+        both = {self.head, self.landed}
+        if self.base in released or both.isdisjoint(released):
+            return set()
+        return both - released
 
 
 class CommitKeeper:
@@ -137,16 +153,20 @@ class CommitKeeper:
 
         named: set[Oid] = set()
         unkept: set[Oid] = set()
+        merges: list[_Merge] = []
         for ref in indexes:
             for stored in await self._records(register, ref):
-                commits = named_commits(_at_tips(register, stored.pull))
+                pull = _at_tips(register, stored.pull)
+                commits = named_commits(pull)
                 named |= commits
                 unkept |= commits.difference(stored.kept)
+                if pull.evidence:
+                    merges.append(_Merge(pull.base_oid, pull.head_oid, pull.evidence.commit))
         plan = Plan(
             register.marked,
             keeps_replaced=not now,
             found=await self._found(register, unkept),
-            released=await self._containing(register, removed, named),
+            released=await self._released(register, removed, named, merges),
         )
 
         for ref in indexes:
@@ -176,31 +196,47 @@ class CommitKeeper:
             return set()
         return await self._listed(register, CommitList(oids))
 
-    async def _containing(
-        self, register: Register, removed: Sequence[str], named: Collection[Oid]
+    async def _released(
+        self,
+        register: Register,
+        removed: Sequence[str],
+        named: Collection[Oid],
+        merges: Sequence[_Merge],
     ) -> set[Oid]:
-        """Returns the removed commits, and those of ``named`` that descend from one."""
-        tips = {ref: register.refs[ref] for ref in visible(register.refs)} if removed else {}
-        commits = {ref: value.peeled or value.oid for ref, value in tips.items()}
-        containing: set[Oid] = set()
+        """Returns the removed commits and their copies, with their descendants in ``named``."""
+        if not removed:
+            return set()
+        refs = {ref: register.refs[ref] for ref in visible(register.refs)}
+        tips = {ref: value.peeled or value.oid for ref, value in refs.items()}
+        candidates = {*named, *tips.values()}
+
+        async def containing(oid: Oid) -> set[Oid]:
+            return {oid} | await self._listed(register, CommitList(candidates, oid))
+
+        released: set[Oid] = set()
         for prefix in removed:
-            found = await self._listed(register, CommitList([prefix]))
-            if not found:
-                raise EditRefused(
-                    f"{prefix} names no commit here, or several: check the ID, "
-                    "and leave it out if an earlier sweep has removed it"
-                )
-            (oid,) = found
-            found |= await self._listed(register, CommitList({*named, *commits.values()}, oid))
-            refs = sorted(ref for ref, commit in commits.items() if commit in found)
-            if refs:
-                more = f" and {len(refs) - 1:,} more refs" if len(refs) > 1 else ""
-                raise EditRefused(
-                    f"{prefix} is still in the history of {refs[0]}{more}: "
-                    "rewrite or delete each such ref first"
-                )
-            containing |= found
-        return containing
+            found = await containing(await self._resolved(register, prefix))
+            _require_unreached(prefix, found, tips)
+            released |= found
+
+        examined: set[Oid] = set()
+        while copies := {oid for merge in merges for oid in merge.copies(released)} - examined:
+            examined |= copies
+            for copy in await self._listed(register, CommitList(copies)):
+                found = await containing(copy)
+                # The admin has rewritten the refs with the secret, so a copy in a ref is clean.
+                if found.isdisjoint(tips.values()):
+                    released |= found
+        return released
+
+    async def _resolved(self, register: Register, prefix: str) -> Oid:
+        found = await self._listed(register, CommitList([prefix]))
+        if not found:
+            raise EditRefused(
+                f"{prefix} names no commit here, or several: check the ID, "
+                "and leave it out if an earlier sweep has removed it"
+            )
+        return found.pop()
 
     async def _listed(self, register: Register, wanted: CommitList) -> set[Oid]:
         await self._contents.folder(register)
@@ -243,6 +279,16 @@ class CommitKeeper:
             if outcome.kind is not OutcomeKind.REJECTED:
                 break
         raise Busy(f"the commits of pull requests could not be kept ({outcome.reason}): try again")
+
+
+def _require_unreached(prefix: str, containing: Set[Oid], tips: Mapping[RefName, Oid]) -> None:
+    refs = sorted(ref for ref, tip in tips.items() if tip in containing)
+    if refs:
+        more = f" and {len(refs) - 1:,} more refs" if len(refs) > 1 else ""
+        raise EditRefused(
+            f"{prefix} is still in the history of {refs[0]}{more}: "
+            "rewrite or delete each such ref first"
+        )
 
 
 async def _system() -> Who:

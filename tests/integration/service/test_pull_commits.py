@@ -146,6 +146,26 @@ async def test_a_restore_brings_the_commits_back(tmp_path, capsys, monkeypatch, 
         await check_readable(restored, heads)
 
 
+async def test_a_restore_in_pieces_brings_the_commits_back(tmp_path, capsys):
+    saved = tmp_path / "saved"
+    async with team(tmp_path / "old") as t, terminal(t.site, capsys) as shell:
+        for number in range(4):
+            await t.branch(f"large-{number}")
+            await t.write(f"large-{number}", "large", f"{os.urandom(40_000).hex()}\n")
+            await t.open(f"large-{number}")
+        heads = [await t.tip(f"large-{number}") for number in range(4)]
+        for number in range(4):
+            await t.bob("DELETE", f"git/refs/heads/large-{number}")
+        await shell.run(f"backup {saved}")
+
+    async with (
+        site(tmp_path / "new", pack_bytes_max=100_000) as here,
+        terminal(here, capsys) as shell,
+    ):
+        assert "in pieces" in (await shell.run(f"restore {saved} --trust-names")).err
+        await check_readable(type(t)(here, t.tokens), heads)
+
+
 async def test_a_reviewed_head_outlasts_a_force_push_until_a_secret_is_removed(tmp_path, capsys):
     async with (
         team(tmp_path, sweep_days=1e-9, **SOON) as t,
@@ -192,3 +212,43 @@ async def test_an_admin_removes_a_secret_from_the_pull_requests_that_have_it(tmp
         await check_readable(t, heads)
         assert "names no commit here" in (await shell.run(f"{sweep} --yes", code=2)).err
         assert "7 digits" in (await shell.run(f"repo sweep {WEB} --commit main", code=2)).err
+
+
+@pytest.mark.parametrize(("method", "named"), [("squash", "landed"), ("rebase", "head")])
+async def test_a_secret_goes_with_the_copy_that_a_merge_has_made(tmp_path, capsys, method, named):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        await t.propose("leak")
+        head = await t.write("leak", "key", "secret\n")
+        await t.propose("clean")
+        clean = await t.tip("clean")
+        await t.propose("earlier")
+        base = await t.land(3)
+        landed = await t.land(1, method)
+        await t.land(2, "squash")
+        for branch in ("leak", "clean"):
+            await t.bob("DELETE", f"git/refs/heads/{branch}")
+        await t.site.edit({WEB: {"protect": None}})
+        await t.ada("PATCH", "git/refs/heads/main", {"sha": base, "force": True})
+
+        await shell.run(f"repo sweep {WEB} --commit {head if named == 'head' else landed} --yes")
+        found = await commits_in(t.site)
+        assert not {head, landed} & found
+        assert clean in found
+
+
+async def test_a_squash_that_has_left_the_secret_out_stays(tmp_path, capsys):
+    async with team(tmp_path, **SOON) as t, terminal(t.site, capsys) as shell:
+        await t.propose("leak")
+        secret = await t.write("leak", "key", "secret\n")
+        await t.write("leak", "key", "removed\n")
+        await t.land(1, "squash")
+        await t.propose("later")
+        later = await t.tip("later")
+        await t.bob("PATCH", "pulls/2", {"state": "closed"})
+        for branch in ("leak", "later"):
+            await t.bob("DELETE", f"git/refs/heads/{branch}")
+
+        await shell.run(f"repo sweep {WEB} --commit {secret} --yes")
+        found = await commits_in(t.site)
+        assert secret not in found
+        assert later in found
