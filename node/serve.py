@@ -218,6 +218,7 @@ async def _live(
     budget = RetryBudget(clock)
     network = _Network(config, keys, journal, nodes, epochs, budget)
 
+    cursors = await asyncio.to_thread(SqliteCursors.beside, config.data_dir, journal)
     mirrors = MirrorEdges(
         HttpTargets(config.mirror_targets), store.outgoing, DiskDataStamp(config.data_dir)
     )
@@ -231,7 +232,7 @@ async def _live(
         fallback=network.fallback,
         direct=network.direct,
         epochs=epochs,
-        hooks=HookEdges(keys.hook_keys, HttpReceivers(), SqliteCursors(config.data_dir), mirrors),
+        hooks=HookEdges(keys.hook_keys, HttpReceivers(), cursors, mirrors),
         budget=budget,
         access_stamp=AccessStampFile(config.data_dir),
         uses=SqliteUses(config.data_dir),

@@ -11,12 +11,13 @@ import zlib
 from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, Self, TypeVar
 
 from msgspec import json
 
 from node.ports.errors import StorageError
 from node.ports.hooks import Checkpoint, CursorKey
+from node.ports.journal import Journal
 from node.protocol.messages import HookCursor, MirrorProgress
 from node.protocol.model.ids import RepoId
 from node.protocol.unset import UNSET
@@ -45,6 +46,14 @@ class SqliteCursors:
 
     def __init__(self, data_dir: Path) -> None:
         self._path = data_dir / FILE
+
+    @classmethod
+    def beside(cls, data_dir: Path, journal: Journal) -> Self:
+        """Removes the cursors that have outlasted their journal. If the cluster continues from
+        older data, they name versions that it uses again."""
+        if not journal.sequence:
+            (data_dir / FILE).unlink(missing_ok=True)
+        return cls(data_dir)
 
     async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
         def rows(db: sqlite3.Connection) -> Iterable[Any]:

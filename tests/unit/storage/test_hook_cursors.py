@@ -3,6 +3,7 @@
 import sqlite3
 from contextlib import closing
 from pathlib import Path
+from types import SimpleNamespace
 
 from structlog.testing import capture_logs
 
@@ -26,6 +27,13 @@ async def test_damaged_rows_are_ignored(tmp_path: Path) -> None:
         db.execute("UPDATE checkpoint SET sequence = 137")
     assert await file.read([key_of(WEB), key_of(API)]) == await file.read(None) == [WEB]
     assert await file.checkpoint() is None
+
+
+async def test_cursors_do_not_outlast_their_journal(tmp_path: Path) -> None:
+    await SqliteCursors(tmp_path).save([WEB])
+    used, new = SimpleNamespace(sequence=9), SimpleNamespace(sequence=0)
+    assert await SqliteCursors.beside(tmp_path, used).read(None) == [WEB]
+    assert await SqliteCursors.beside(tmp_path, new).read(None) == []
 
 
 async def test_the_cursors_of_removed_hooks_are_pruned_page_by_page(
