@@ -1,7 +1,7 @@
 """``gitquorum backup``."""
 
 from contextlib import nullcontext
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -9,7 +9,12 @@ import typer
 
 from node.backup import BackupOutcome, Destination, make_backup
 from node.command.backup.destination import BackupFolder
-from node.command.backup.machine import as_backup_owner, keys_at, record_good_backup
+from node.command.backup.machine import (
+    as_backup_owner,
+    is_run_by_timer,
+    keys_at,
+    record_good_backup,
+)
 from node.command.backup.prune import NO_PERIODS, Periods
 from node.command.local.home import Home
 from node.command.options import From, NodeUrl
@@ -71,7 +76,10 @@ def backup(
 ) -> dict[str, Any]:
     """Makes a backup, and returns its summary. Raises ``CommandError`` if it lacks anything."""
     wanted = periods.with_last(keep)
-    outcome = make_backup(url, path, output, keep=wanted, keys=keys)
+    scheduled = is_run_by_timer()
+    if wanted and scheduled:
+        wanted = replace(wanted, manual=True)
+    outcome = make_backup(url, path, output, keep=wanted, keys=keys, scheduled=scheduled)
     result = _as_json(outcome)
     output.result(result, _as_text(outcome))
     outcome.check()

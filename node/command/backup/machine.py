@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.client.errors import CommandError, Exit
 from node.command.local.home import Home
 from node.command.machine_node import MachineNode, as_owner_of
+from node.common.platform.installation import BACKUP
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
 from node.config import Member, StoredConfig
 from node.crypto.invitations import Welcome
@@ -17,6 +18,8 @@ from node.crypto.keys import KeyRefused
 from node.membership.welcome import welcome
 from node.storage.files import fsync, write_private_text
 from node.storage.node_list import load_nodes
+
+CGROUPS = Path("/proc/self/cgroup")
 
 
 def shared_by(config_file: Path) -> Welcome:
@@ -75,6 +78,16 @@ def disk_warning(home: Home, backup: Path) -> str:
         "it is on the same file system as the node's data, and would be lost with it: "
         "use a bucket or another disk, and check that the disk is mounted"
     )
+
+
+def is_run_by_timer() -> bool:
+    """The units of earlier releases pass no option that says so, but systemd names the cgroup of
+    each process after its unit."""
+    try:
+        groups = CGROUPS.read_text().splitlines()
+    except OSError:
+        return False
+    return any(group.endswith(f"/{BACKUP}.service") for group in groups)
 
 
 def record_good_backup(home: Home, backup: Path) -> None:

@@ -59,11 +59,11 @@ def install_timer(home: MachineNode, folder: Path, keep: int, at: str) -> None:
 
 
 def deleted_by_timer(folder: Path, keep: int) -> list[int]:
-    """Returns the backups that the timer's first run deletes, whoever has made them."""
+    """Returns the backups that the timer's first run deletes."""
     if not any(folder.glob("backups/*.json")):
         return []
     with reading(folder) as backups:
-        return Keep(keep).displaced(backups, datetime.now(UTC))
+        return Keep(keep, manual=True).displaced(backups, datetime.now(UTC))
 
 
 def timer_folder(home: MachineNode) -> str | None:
