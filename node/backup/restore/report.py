@@ -83,7 +83,7 @@ class Report:
     namesakes: set[str] = field(default_factory=set)
     """See ``Rights.namesakes``."""
     surplus: list[str] = field(default_factory=list)
-    """The rights that the backup lacks, on a cluster that has received another one before."""
+    """The rights that an earlier run has written, and that this backup or a later one lacks."""
     kept_closed: list[str] = field(default_factory=list)
     """The saved access that was not restored, because a later backup lacks it."""
     reopening: str = ""
@@ -133,7 +133,7 @@ class Report:
         )
         surplus = [f"  {each}" for each in self.surplus]
         if surplus:
-            surplus.insert(0, f"this cluster has rights that backup {self.number} lacks:")
+            surplus.insert(0, f"{self._has_surplus}:")
         closed = [f"  {each}" for each in self.kept_closed]
         if closed:
             closed.insert(0, f"kept closed, because it was closed after backup {self.number}:")
@@ -152,6 +152,10 @@ class Report:
                 *filter(None, [takeover_advice(self.restoration)]),
             ]
         )
+
+    @property
+    def _has_surplus(self) -> str:
+        return f"this cluster has rights that backup {self.number} or a later one lacks"
 
     @property
     def has_unwanted_rights(self) -> bool:
@@ -192,9 +196,9 @@ class Report:
             )
         if self.has_unwanted_rights:
             raise CommandError(
-                f"this cluster has rights that backup {self.number} lacks, because it has received "
-                "another backup before. The command above overwrites all saved accounts and "
-                "rights; remove the others yourself. To keep them all, take over"
+                f"{self._has_surplus}, because an earlier restore has written them. The command "
+                "above overwrites all saved accounts and rights; remove the others yourself. "
+                "To keep them all, take over"
             )
         if self.lacking:
             raise CommandError(

@@ -188,7 +188,9 @@ class RestoreRun:
             self._compare_accounts(order.number, rights)
             is_second = progress.follows_another(self.report.restoration, order.number, backup)
             if is_second and not rights.same_cluster:
-                self._report_surplus(order.number, rights)
+                self._report_surplus(order.number, rights.surplus())
+            else:
+                self._report_surplus(order.number, rights.left_open())
             if self._any_backup:
                 self.report.left_out += self._only_in_earlier(order, backup, rights.owners)
 
@@ -209,8 +211,8 @@ class RestoreRun:
         if state and is_due and self.report.is_finished:
             progress.record_end(self._source, state, self._reporter)
 
-    def _report_surplus(self, number: int, rights: Rights) -> None:
-        self.report.surplus = list(rights.surplus())
+    def _report_surplus(self, number: int, surplus: Iterable[str]) -> None:
+        self.report.surplus = list(surplus)
         if self.report.has_unwanted_rights:
             order = Order(number, trust_names=True, accounts=True)
             self.report.commands.append(order.command(self._folder))

@@ -336,6 +336,14 @@ class Rights:
             return []
         return list(closed.still_closed(records(self._source.url)))
 
+    def left_open(self) -> list[str]:
+        """Returns the access that an earlier run has written, and a later backup has closed."""
+        closed = self.closed
+        if closed.records == closed.saved or not self.continues:
+            return []
+        suspects = closed.perhaps_open(records(self._source.url))
+        return [each for each in self.surplus() if each in suspects] if suspects else []
+
     def left_out(self, restored: AbstractSet[str], *, accounts: bool) -> Iterator[str]:
         """Yields the items that were not restored. Call this method last.
         Set ``accounts`` when restoring a whole backup."""

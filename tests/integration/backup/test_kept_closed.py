@@ -123,6 +123,29 @@ def test_reopen_restores_the_backup_as_it_is(node, folder, saved):
     assert records(node.url) == saved[1]
 
 
+def test_a_second_run_fails_for_access_that_was_closed_since_the_first(
+    node, folder, tmp_path, capsys
+):
+    later = folder / "backups" / "000002.json"
+    aside = later.rename(tmp_path / "later")
+    restore(node.url, folder, Recorder(), number=1)
+    aside.rename(later)
+
+    capsys.readouterr()
+    with pytest.raises(CommandError, match="rights that backup 1 or a later one lacks"):
+        restore(node.url, folder, Recorder(), number=1)
+    assert "acme/site: public access" in capsys.readouterr().out.partition("lacks:")[2]
+    restore(node.url, folder, Recorder(), number=1, trust_names=True, accounts=True)
+    assert "public" not in records(node.url)["acme/site"]
+    node.do("DELETE", "/hooks/spy")
+    assert restore(node.url, folder, Recorder(), number=1)["surplus_rights"] == []
+
+
+def test_the_operators_own_account_may_be_that_of_a_former_admin(node, folder):
+    node.do("PATCH", "/access", {"carol": user("new", admin=True)})
+    assert restore(node.url, folder, Recorder(), number=1)["surplus_rights"] == []
+
+
 def test_overwriting_the_accounts_opens_nothing_either(node, folder):
     restore(node.url, folder, Recorder(), number=1)
     found = records(node.url)
