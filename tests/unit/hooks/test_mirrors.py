@@ -197,6 +197,36 @@ async def test_a_lasting_conflict_does_not_let_the_mirror_undo_changes_to_other_
         assert cluster.theirs == {MAIN: oid(1), "refs/heads/stuck": FOREIGN}
 
 
+@pytest.mark.parametrize("stopped", ["none", "sender", "all"])
+@simulated
+async def test_a_reset_and_a_deletion_at_the_target_outlast_a_refused_ref(stopped):
+    stuck = "refs/heads/stuck"
+    async with MirrorCluster() as cluster:
+        await cluster.mirrored(main=1, stuck=1)
+        cluster.other_host.protected.add(stuck)
+        for ref in (stuck, MAIN, TOPIC):
+            await cluster.put(ref, 2)
+        await asyncio.sleep(5)
+        assert cluster.theirs == {MAIN: oid(2), TOPIC: oid(2), stuck: oid(1)}
+
+        if stopped == "sender":
+            await cluster[cluster.sender("bob/web")].crash()
+        if stopped == "all":
+            for node in cluster.nodes:
+                await cluster[node].crash()
+        cluster.theirs[MAIN] = oid(1)
+        del cluster.theirs[TOPIC]
+        cluster.other_host.protected.clear()
+        if stopped == "all":
+            for node in cluster.nodes:
+                await cluster[node].start()
+
+        await asyncio.sleep(90)
+        assert cluster.theirs == {MAIN: oid(1), stuck: oid(2)}
+        problem = await cluster.fails_with("conflict")
+        assert {each.ref for each in problem.conflicts} == {MAIN, TOPIC}
+
+
 @simulated
 async def test_what_happened_under_a_former_name_deletes_nothing_at_the_new_target():
     async with MirrorCluster() as cluster:
