@@ -205,7 +205,7 @@ _BUGS = (
         rewritten(
             CredentialMakers,
             "of",
-            ("joined(earlier, present_authors) or [_UNKNOWN]", "present_authors"),
+            ("joined(*found) or (_UNKNOWN,)", "joined(*found[:-1])"),
         ),
     ),
     _bug(
@@ -240,7 +240,7 @@ _BUGS = (
         "branch-only-at-tip",
         "start_develop_again",
         "A protected branch can start at the result of any reviewed merge.",
-        rewritten(protect._Rules, "_may_begin", ("self._results.get(update.new, ())", "()")),
+        rewritten(protect._Rules, "_may_begin", ("self._merges.get(update.new, ())", "()")),
     ),
     _bug(
         "form-writes-twice",
