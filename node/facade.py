@@ -43,7 +43,6 @@ from node.service.repositories.snapshots import NodeSnapshots
 from node.service.routing import NodeRouting
 from node.service.sweeps import Sweeps
 from node.service.write.client_pushes import ClientPushes
-from node.service.write.locked_files import LockedFiles
 from node.service.write.outcomes import Outcomes
 from node.service.write.quotas import QuotaService
 from node.service.write.writes import Writes
@@ -74,7 +73,6 @@ class Service:
     missing_files: MissingFiles
     archives: LargeFileArchives
     locks: LockService
-    locked_files: LockedFiles
     metadata: MetadataStore
     pulls: PullService
     names: NameService

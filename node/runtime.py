@@ -985,6 +985,7 @@ class WriteServices:
             metadata=git.metadata,
             store=git.pulls,
             pushes=self.pushes,
+            locks=git.locked_files,
             access=access,
             quotas=git.quotas,
         )
@@ -1190,7 +1191,6 @@ def _client_service(
         pulls=writing.pulls,
         outcomes=writing.outcomes,
         locks=writing.locks,
-        locked_files=git.locked_files,
         files=git.lfs,
         bucket=git.bucket,
         missing_files=MissingFiles(storage, git.contents, access),

@@ -93,6 +93,7 @@ class Repository(TypedDict):
     withheld: NotRequired[
         Annotated[
             dict[str, str],
+            Default({}),
             "The refs that fetches leave out because they would hide a protected branch, each "
             "with its object ID. Absent if there are none.",
         ]

@@ -36,6 +36,7 @@ class Lack(Enum):
     APPROVALS = "approvals"
     BEHIND = "behind"
     STATUSES = "statuses"
+    LOCK = "lock"
 
 
 class Unmet(NamedTuple):
@@ -67,6 +68,8 @@ class Case:
     """Who has made each of the repository's credentials that are among the pushers."""
     is_squash: bool
     """Whether only the result lands, and none of the request's commits."""
+    lock: str = ""
+    """Why a lock will stop this client's merge. The merge's own push finds that out too."""
 
 
 class Judgment(NamedTuple):
@@ -127,6 +130,8 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
     if case.lacking_statuses:
         which = "" if for_guest else f": {case.lacking_statuses}"
         unmet.append(Unmet(Lack.STATUSES, f"The head lacks required statuses{which}"))
+    if case.lock:
+        unmet.append(Unmet(Lack.LOCK, case.lock))
     return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, case.is_passing)
 
 

@@ -50,8 +50,6 @@ class Box:
     is_judged: bool = False
     """Whether the request is open, and the node had the time to judge it."""
     unmet: Sequence[Unmet] = ()
-    lock: str = ""
-    """Why a lock stops the viewer from merging."""
     is_exempt: bool = False
     is_passing: bool = True
     can_update: bool = False
@@ -71,7 +69,7 @@ class Box:
 
     @property
     def is_ready(self) -> bool:
-        return self.is_judged and not self.unmet and not self.lock
+        return self.is_judged and not self.unmet
 
     @property
     def counted(self) -> set[int]:
@@ -102,7 +100,6 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
 
     try:
         judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
-        lock = await _lock(req, view, judged)
     except Busy:  # the conversation is still worth showing
         return Box(list(_reviewers(req, view, None)))
     case, judgment = judged
@@ -114,7 +111,6 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         reviewers=list(_reviewers(req, view, judged)),
         is_judged=True,
         unmet=judgment.unmet,
-        lock=lock,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
         can_update=merges and case.base not in forks and case.head not in forks,
@@ -123,15 +119,6 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         must_fast_forward=must_fast_forward,
         must_squash=needs_squash(req.service.access.state, req.who, case),
         commands=_conflict_commands(pull) if has_conflict else "",
-    )
-
-
-async def _lock(req: PageRequest, view: Viewed, judged: Judged) -> str:
-    case = judged.case
-    if not (view.viewer.may_write and case.assessment and case.assessment.tree):
-        return ""
-    return await req.service.locked_files.merge_refusal(
-        req.register, req.who.name, case.pull.base_ref, case.pull.head_oid, case.assessment.forks
     )
 
 

@@ -1,5 +1,6 @@
 """Reads pull requests as they are at one version, with everything that is derived."""
 
+import dataclasses
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -10,7 +11,7 @@ from msgspec.structs import replace
 
 from node.access.actors import Actor
 from node.access.protect import RequiredStatus, Rule, covering, lists_client, required_by
-from node.access.rules import Who, right_of
+from node.access.rules import Right, Who, right_of
 from node.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
@@ -36,6 +37,7 @@ from node.service.pulls.store import (
     Stored,
     closed_ref,
 )
+from node.service.write.locked_files import LockedFiles
 
 STACK_DEPTH_MAX = 16
 """Through how many merged requests a deleted base is followed."""
@@ -80,6 +82,7 @@ class PullReader:
         makers: CredentialMakers,
         metadata: MetadataStore,
         statuses: RequiredStatuses,
+        locks: LockedFiles,
         access: Access,
     ) -> None:
         self.store = store
@@ -87,6 +90,7 @@ class PullReader:
         self._makers = makers
         self._metadata = metadata
         self._statuses = statuses
+        self._locks = locks
         self._access = access
 
     async def get(self, register: Register, number: int) -> Stored:
@@ -237,6 +241,12 @@ class PullReader:
             pull = await self.with_pushers(register, pull)
         may_squash = not self.must_fast_forward(register, who, self.rules(register, pull))
         case = await self.case(register, pull, who, assessment, is_squash=may_squash)
+        may_write = right_of(self._access.state, who, register.repository) >= Right.WRITE
+        if may_write and assessment and assessment.tree:
+            lock = await self._locks.merge_refusal(
+                register, who.name, pull.base_ref, pull.head_oid, assessment.forks
+            )
+            case = dataclasses.replace(case, lock=lock)
         return Judged(case, judge(self._access.state, who, case))
 
     def has_branches(self, register: Register, pull: Pull) -> bool:

@@ -29,6 +29,7 @@ from node.service.pulls.writes import PullWriter
 from node.service.read.contents import RepositoryContents
 from node.service.read.reads import Reads
 from node.service.write.client_pushes import ClientPushes
+from node.service.write.locked_files import LockedFiles
 from node.service.write.quotas import QuotaService
 
 
@@ -57,6 +58,7 @@ def pull_service(
     metadata: MetadataStore,
     store: PullStore,
     pushes: ClientPushes,
+    locks: LockedFiles,
     access: Access,
     quotas: QuotaService,
 ) -> PullService:
@@ -64,7 +66,7 @@ def pull_service(
     records = RecordHistory(history, replicas, old_records, client="pull requests")
     makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
-    reader = PullReader(store, pushers, makers, metadata, statuses, access)
+    reader = PullReader(store, pushers, makers, metadata, statuses, locks, access)
     writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(

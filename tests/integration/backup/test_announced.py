@@ -58,7 +58,7 @@ async def test_a_new_cluster_is_told_of_the_rights_that_a_rollback_had_lost(tmp_
         left_out = "\n".join((await new.run("restore"))["left_out"])
         assert (await new.shell.rest("GET", "/access", token=revoked)).ok
         await new.shell.run(
-            re.search("revoked access may work again.*run: gitquorum (.*)", left_out)[1]
+            re.search("revoked access may work again.*run: gitquorum (.*)", left_out)[1] + " --yes"
         )
         assert (await new.shell.rest("GET", "/access", token=revoked)).status == 401
 

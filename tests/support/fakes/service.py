@@ -171,6 +171,9 @@ class FakeOffboarding:
 
     settle = page
 
+    async def revoke_in_trash(self, by, maker, after):
+        return [], None
+
     async def leftovers(self, by, after):
         return {}, None
 

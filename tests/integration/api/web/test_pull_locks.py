@@ -26,6 +26,7 @@ async def test_the_box_names_a_lock_only_if_the_merge_would_be_refused(tmp_path)
         page = await visit(t, "bob", f"/{WEB}/pull/{early}")
         assert f"ada has locked {LOGO}" in page.words
         assert "Merge pull request" not in page.words
+        assert (await t.bob.get(f"pulls/{early}"))["mergeable_state"] == "blocked"
         assert f"ada has locked {LOGO}" in await t.refusal(early)
         for viewer, number in (("ada", early), ("bob", unrelated), ("bob", hers)):
             page = await visit(t, viewer, f"/{WEB}/pull/{number}")
