@@ -66,13 +66,14 @@ def change_the_schedule(s):
     before = _numbers(s)
     refused = s.cluster.operate("schedule-backup", folder, "--keep", 2)
     require(refused.code == 2, f"the exit code without consent is {refused.code}")
-    require("numbers 2-3;" in refused.err, f"the backups are not listed: {refused.err}")
+    require("numbers 2-3\n" in refused.err, f"the backups are not listed: {refused.err}")
     with patch("node.command.schedule.schedule.deleted_by", return_value=[]):
         unasked = s.cluster.operate("schedule-backup", folder, "--keep", 2)
     require("needs consent" in unasked.err, f"the node has not refused it: {unasked.err}")
     require(changed in _plans(s) and _numbers(s) == before, "a refused change has had an effect")
 
-    _must_schedule(s, *shlex.split(refused.err.partition("run: gitquorum schedule-backup")[2]))
+    printed = shlex.split(refused.err.partition("to agree, add --yes: ")[2])
+    _must_schedule(s, *printed[printed.index("schedule-backup") + 1 :])
     require(_numbers(s) == {4, 5}, f"the printed command has left {_numbers(s)}")
     s.model.schedule.keep = 2
 
