@@ -607,6 +607,8 @@ def check_webhooks(cluster, deliveries, commit):
             in json.loads(receiver.announcement(deliveries, "slack", commit)[1])["text"]
         )
     if secret := cluster.expected.get("site_secret"):
+        # Its creator has lost her role, so the hook has stopped.
+        cluster.cli("hook", "adopt", "site")
         work = clone(cluster, 1, "works/site")
         bypassing = work.commit()
         work.git("push")

@@ -109,7 +109,8 @@ def test_a_run_and_its_pruning_make_no_request_for_an_unchanged_repository(node,
     few = requests_after_one_change()
     for number in range(6):
         node.do("POST", "/repos", {"repo_id": f"acme/idle-{number}"})
-        node.git("push", node.remote(f"acme/idle-{number}"), "HEAD:refs/heads/main", cwd=node.work)
+        remote = node.remote(f"acme/idle-{number}")
+        node.git("push", "-o", "missing-files", remote, "HEAD:refs/heads/main", cwd=node.work)
     assert requests_after_one_change() < few + 6
     lacking = backup(node.url, destination(server), 1, Recorder())["large_files_lacking"]
     assert len(lacking) == 6

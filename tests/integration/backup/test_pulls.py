@@ -73,6 +73,8 @@ def check_kept_evidence(before, after, cause):
     assert merge["statuses"]
     assert kept | {"at": None} == merge | {"at": None, "version": None}
     unknown = [row["detail"] for row in after if row["finding"] == "unknown"]
+    if cause == "recovery":  # it gives the repository a new ID
+        unknown.remove("the name led to another repository")
     assert len(unknown) == 2
     assert all(cause in detail for detail in unknown)
     assert "pushed" not in {row["finding"] for row in after}

@@ -80,13 +80,13 @@ def restore_without_web(node, folder):
 def test_a_rerun_finishes_the_same_backup_and_mentions_the_newer_one(node, folders):
     first, both = folders
     restore_without_web(node, first)
-    result = restore(node.url, both, Recorder())
+    result = restore(node.url, both, Recorder(), reopen=True)
     assert result["number"] == 1
     assert result["restored"] == [WEB]
     assert result["left_out"][-1].startswith("backup 2, which is newer")
     assert restoration_at(node.url)["run"]["finished"]
 
-    with pytest.raises(CommandError, match="rights that backup 2 lacks"):
+    with pytest.raises(CommandError, match="rights that backup 2 or a later one lacks"):
         restore(node.url, both, Recorder())
 
 
@@ -96,7 +96,7 @@ def test_the_rights_that_another_backup_lacks_are_named_until_they_are_withdrawn
     first, both = folders
     restore_without_web(node, first)
     for _ in range(2):
-        with pytest.raises(CommandError, match="rights that backup 2 lacks"):
+        with pytest.raises(CommandError, match="rights that backup 2 or a later one lacks"):
             restore(node.url, both, Recorder(), number=2 if is_recorded else None)
 
     restore(node.url, both, Recorder(), number=2, trust_names=True, accounts=True)

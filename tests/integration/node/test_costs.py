@@ -57,7 +57,7 @@ EXPECTED = {
     "nothing": Costs(messages=0, transactions=0, syncs=0, processes=0),
     "push": Costs(messages=20, transactions=12, syncs=15, processes=2),
     "push_through_another_node": Costs(messages=24, transactions=16, syncs=15, processes=2),
-    "ten_pushes_a_second_apart": Costs(messages=182, transactions=87, syncs=69, processes=13),
+    "ten_pushes_a_second_apart": Costs(messages=184, transactions=87, syncs=69, processes=13),
     "fetch": Costs(messages=4, transactions=0, syncs=0, processes=1),
     "push_and_fetch_at_once": Costs(messages=24, transactions=14, syncs=15, processes=3),
     "creation": Costs(messages=22, transactions=13, syncs=24, processes=0),

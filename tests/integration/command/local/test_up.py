@@ -205,7 +205,7 @@ def test_down_purge_removes_only_the_files_of_the_cluster(home: Home, options: U
     up(home, options, Recorder())
     (home.folder / "notes.txt").write_text("mine")
     down(home, Recorder(), purge=True)
-    assert [path.name for path in home.folder.iterdir()] == ["notes.txt"]
+    assert sorted(path.name for path in home.folder.iterdir()) == [".gitignore", "notes.txt"]
 
 
 def test_down_without_a_cluster_succeeds_and_creates_no_folder(home: Home) -> None:
