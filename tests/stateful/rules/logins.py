@@ -18,7 +18,7 @@ def change_logins(s):
             words = ("link", "--add")
             s.model.logins = logins | {subject}
         else:
-            words = ("link",)
+            words = ("link", "--yes")
             s.model.logins = {subject}
         s.cluster.must("user", *words, "ada", "corp", "--", subject)
 
