@@ -18,7 +18,7 @@ from msgspec.structs import replace
 
 from node.access.rules import Credential
 from node.common.bounded_dict import LruCache
-from node.common.concurrency_limiter import ConcurrencyLimiter
+from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
 from node.ports.errors import PackRefused, ReadUnavailable
 from node.ports.object_reader import ObjectReader
 from node.protocol.model.ids import Digest, Oid, Position, RepoId
@@ -74,7 +74,12 @@ class PublishedObjects:
         self._records = records
         self._known = LruCache[tuple[RepoId, int, object], _Known](REMEMBERED_MAX)
         self._limiter = ConcurrencyLimiter(
-            "searches for objects", at_once=8, at_once_each=4, waiting=512, wait_s=20
+            "searches for objects",
+            at_once=8,
+            at_once_each=4,
+            waiting=512,
+            wait_s=20,
+            charged=owner_in,
         )
 
     async def advertised(self, register: Register) -> None:

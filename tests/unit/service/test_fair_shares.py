@@ -78,6 +78,7 @@ POOLS = {
     ("reads of old access records", "repository"): [in_one_repository],
     ("queries for last uses", "repository"): [in_one_repository],
     ("forks", "repository"): [in_many_repositories],
+    ("searches for objects", "repository"): [by_owner],
     ("sweep previews", "repository"): [by_owner],
     ("reads of statuses and releases", "repository"): [by_owner],
     ("writes", "group of statuses or releases"): [],  # a lock for each ref
