@@ -17,7 +17,7 @@ RUN set -e; need=''; \
 
 # The locked dependencies, every one checked by its hash: a layer that changes with the lock file only.
 # Of botocore's 24 MB of descriptions of Amazon's services, only those of S3 and of the token service stay.
-# dulwich only encodes objects, so its commands stay out too.
+# dulwich only encodes objects, so its commands stay out too. Of docutils' writers, only that for HTML is used.
 # Several wheels ship their libraries with symbols for debugging. binutils removes them, and stays in this stage.
 FROM base AS dependencies
 RUN command -v strip >/dev/null \
@@ -30,6 +30,8 @@ RUN python3 -m venv --without-pip /opt/gitquorum \
  && find botocore/data -mindepth 1 -maxdepth 1 -type d ! -name s3 ! -name sts -exec rm -r {} + \
  && gzip -n botocore/data/endpoints.json \
  && rm -r dulwich/porcelain dulwich/tests dulwich/cli.py dulwich/__pycache__/cli.* /opt/gitquorum/bin/dul* \
+ && rm -r docutils/writers/latex2e docutils/writers/odf_odt docutils/writers/s5_html docutils/writers/xetex \
+ && find . \( -name '*.pyi' -o -name '*.pyx' -o -name '*.pxd' \) -delete \
  && find . -name '*.so' -exec strip --strip-unneeded {} +
 
 # The wheel, built once, with a locked build backend; installed beside the dependencies, to be a small layer of its own.

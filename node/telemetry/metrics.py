@@ -73,6 +73,7 @@ GIT_COMMANDS = (
     "multi-pack-index",
     "fsck",
     "merge-base",
+    "rev-list",
     "log",
     "cat-file",
     "format-patch",

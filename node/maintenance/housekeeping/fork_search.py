@@ -29,10 +29,11 @@ class ForkSearch:
     async def begin(self) -> None:
         self.is_running = not await self._journal.integrity.are_forks_checked()
         self.is_exhausted = not self.is_running
-        self._is_last = self._journal.levels.current.allows(Feature.KEPT_COMMITS)
 
     async def next_page(self) -> list[RepoId]:
         """Returns the forks among the next repositories."""
+        if not self._after:
+            self._is_last = self._journal.levels.current.allows(Feature.KEPT_COMMITS)
         try:
             page = await self._journal.repositories(self._after, REPOSITORIES_PAGE)
         except NodeError:  # the scrub reports the damage

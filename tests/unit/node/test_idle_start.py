@@ -14,6 +14,7 @@ from typing import Any
 import pytest
 
 from node.common.platform.operator_files import RESCUED
+from node.protocol.levels import FINAL
 from tests.longruns.crash.subject import Subject
 from tests.longruns.crash.values import A, config
 from tests.support.cluster.idle_repositories import Idlers, name_of
@@ -21,7 +22,8 @@ from tests.support.waiting import until
 
 
 async def idle(data_dir: Path, count: int) -> None:
-    async with running(data_dir):
+    async with running(data_dir) as node:
+        await node.journal.levels.raise_to(FINAL)
         settings = config(data_dir, (A,))
     await Idlers(settings.voters).add(data_dir, A, settings.cluster, range(count))
 
@@ -76,7 +78,8 @@ async def test_startup_work_does_not_grow_with_the_number_of_idle_repositories(
     for count in (5, 300):
         await idle(tmp_path / str(count), count)
         async with running(tmp_path / str(count)):
-            pass  # the first start builds the hash tree
+            # The first start builds the hash tree, and checks the forks of earlier releases.
+            await until((tmp_path / str(count) / ".journal/forks-checked").exists, every_s=0.01)
         work[count] = await work_of_a_start(tmp_path / str(count), monkeypatch)
     assert work[300]["paths"] == work[5]["paths"] == 0
     assert abs(work[300]["steps"] - work[5]["steps"]) < 300 - 5, (

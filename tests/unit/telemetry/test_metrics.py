@@ -25,7 +25,7 @@ def found(folder: str, pattern: str) -> set[str]:
 def test_all_label_values_are_declared_in_advance() -> None:
     assert set(REFUSALS) == found("broker", r'EnvelopeRefused\(\s*"([^"]+)"') | {OUTDATED}
     # The metric does not count the commands of a scratch repository.
-    command = r'(?:arguments = |git\.spawn\(\s*)\[\s*"([a-z][a-z-]+)"(?!.*\n.*scratch\.)'
+    command = r'(?:arguments = |words = |git\.spawn\(\s*)\[\s*"([a-z][a-z-]+)"(?!.*\n.*scratch\.)'
     spawned = found("node/storage/git", command)
     assert set(GIT_COMMANDS) == spawned | {"pre-receive"}
     assert set(TIMED_ROUTES) == TIMED
