@@ -9,7 +9,7 @@ import pytest
 from node.catalog.backup_schedules import BUCKET_KEY, Plan
 from node.command.doctor import leftovers
 from node.protocol.levels import HIGHEST, Levels
-from tests.support.in_process.company import Company
+from tests.support.in_process.credential_probes import Company
 from tests.support.in_process.runtime import A
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal

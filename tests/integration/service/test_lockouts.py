@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from node.config import Issuer
-from tests.support.in_process.company import Company
+from tests.support.in_process.credential_probes import Company
 from tests.support.in_process.site import site, words
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import group
