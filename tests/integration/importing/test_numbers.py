@@ -10,7 +10,9 @@ pytestmark = pytest.mark.slow
 
 async def last_number(move, name):
     path = f"/api/v3/repos/acme/{name}/pulls/last_number"
-    return (await move.shell.rest("PUT", path, {"number": 0})).body["number"]
+    answer = await move.shell.rest("PUT", path, {"number": 0})
+    assert answer.ok, answer.body
+    return answer.body["number"]
 
 
 async def test_numbers_continue_above_the_issues_and_requests_of_the_source(
@@ -36,7 +38,8 @@ async def test_numbers_continue_above_the_issues_and_requests_of_the_source(
         await move.run("--update")
         assert await last_number(move, "web") == 50
         assert "may reuse" not in " ".join(move.found["old"]["notes"])
-        await move.shell.rest("PATCH", "/access", {"acme/old": {"archived": False}})
+        reopened = await move.shell.rest("PATCH", "/access", {"acme/old": {"archived": False}})
+        assert reopened.ok, reopened.body
         assert await last_number(move, "old") == 3
 
         root = "/api/v3/repos/acme/web"

@@ -563,6 +563,7 @@ class Cluster:
     def pid(self, node: int) -> int:
         """The pid of the node's process, which must be running."""
         config = str(self.home / f"node-{node}" / "node.toml")
+        psutil.process_iter.cache_clear()  # a cached process may have had the same ID
         found = [process for process in psutil.process_iter() if config in command_line(process)]
         pids = {process.pid for process in found}
         # A forked child shows the node's command line until it executes git, and may already have
