@@ -158,6 +158,8 @@ class PullWriter:
             reason = f"the {who.noun} {who.name} allows only read: use another one"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         if self._access.state.repository(repository).archived:
+            await self._access.try_refresh()  # the repository may have just been unarchived
+        if self._access.state.repository(repository).archived:
             reason = "the repository is archived, so its pull requests cannot change"
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
         return who
