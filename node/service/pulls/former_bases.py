@@ -82,7 +82,10 @@ class FormerBases:
         forks = _Forks(commits, register, diff.head, {pull.base_oid: diff.fork})
         try:
             for name, tips in (await self._tips_below(register, pull, diff.head, writes)).items():
-                await (forks.along(tips) if name == pull.base else forks.each(tips))
+                if name == pull.base:
+                    await forks.along(tips)
+                elif not (earlier and name == earlier.base):
+                    await forks.each(tips)
             others = [Diff(fork, diff.head) for fork in forks.found - {diff.fork}]
             if not others or len(others) >= FORKS_MAX:
                 return bool(others)

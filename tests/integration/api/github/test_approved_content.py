@@ -199,3 +199,15 @@ async def test_a_new_base_that_adds_nothing_needs_no_second_approval(t):
     await t.bob("DELETE", "git/refs/heads/side", None, 204)
     await t.review(1, commit_id=head)
     await t.merge(1)
+
+
+async def test_approving_again_after_a_change_of_the_base_counts(t):
+    await t.branch("side")
+    await t.write("side", "unread", "1\n")
+    number = await t.propose("stacked", base="side")
+    head = await t.tip("stacked")
+    await t.review(number, commit_id=head)
+    await t.bob("PATCH", f"pulls/{number}", {"base": "main"})
+    await t.refusal(number)
+    await t.review(number, commit_id=head)
+    await t.merge(number)
