@@ -18,7 +18,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, Oid, RefName, RepoId
 from node.protocol.model.names import check_writable_ref
 from node.protocol.model.reasons import Reason
-from node.service.admin.notes import notes_of
+from node.service.records.notes import notes_of
 from node.service.write.command import Command, PushRequest
 from node.service.write.lfs_pointers import OPTION as MISSING_FILES_OPTION
 from node.workers.objects.calls import CallResult

@@ -64,8 +64,8 @@ from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RESTORE_KEY_PREFIX, check_owner
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from node.service.routing import to_first_voter
 
 Account = Annotated[

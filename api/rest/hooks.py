@@ -21,8 +21,8 @@ from node.answers.outcomes import Unsettled
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.reasons import code_of
-from node.service.admin.hook_states import HookState
-from node.service.admin.hooks import PAGE
+from node.service.hooks.webhook_states import HookState
+from node.service.hooks.webhooks import PAGE
 
 NAME_PATTERN = "^[a-z0-9][a-z0-9._-]{0,63}$"
 

@@ -28,8 +28,8 @@ from node.answers.outcomes import Unsettled
 from node.config import Config
 from node.facade import Service
 from node.protocol.model.ids import ZERO_OID
-from node.service.admin.mirror_states import MirrorProblem, MirrorState
-from node.service.admin.mirrors import PAGE
+from node.service.hooks.mirror_states import MirrorProblem, MirrorState
+from node.service.hooks.mirrors import PAGE
 
 PATH = "/-/push-mirrors"
 

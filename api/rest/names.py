@@ -29,7 +29,7 @@ from node.config import Config
 from node.facade import Service
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName
-from node.service.admin.notes import changes_in
+from node.service.records.notes import changes_in
 from node.service.repositories.names import TRASH_DAYS_MAX
 
 TRASH = "/-/trash"

@@ -13,7 +13,7 @@ from node.answers.outcomes import CommittedChange, NodeVote, Unsettled
 from node.protocol.consensus.outcome import Outcome, OutcomeKind, VoterReport
 from node.protocol.model.ids import NodeId
 from node.protocol.model.names import RepositoryName
-from node.service.admin.notes import notes_of
+from node.service.records.notes import notes_of
 
 
 def note(request: Request, outcome: Outcome | None) -> None:

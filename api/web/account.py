@@ -12,7 +12,7 @@ from node.access.edit import TokenExists
 from node.access.records import keys_of, tokens_of
 from node.access.rules import SELF, Right
 from node.protocol.model.names import check_token_name
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 
 MAY: dict[Literal["read", "write", "all"], str] = {
     "read": "read",

@@ -22,10 +22,10 @@ from node.outposts.service import OutpostState
 from node.peers.heartbeats import PeerState
 from node.ports.errors import NodeError
 from node.protocol.model.ids import NodeId
-from node.service.admin.hook_states import HookState
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.overview import Activity
 from node.service.cluster.status import NodeState
+from node.service.hooks.webhook_states import HookState
 
 SHOWN = 20
 OUTPOSTS_SHOWN = 50

@@ -25,7 +25,7 @@ from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailabl
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, check_writable_ref
-from node.service.admin.notes import notes_of
+from node.service.records.notes import notes_of
 
 ROWS_MAX = 200
 MESSAGE_LENGTH_MAX = 400

@@ -11,7 +11,7 @@ from node.access.protect import full_pattern
 from node.access.ref_patterns import unmatched
 from node.common.tasks import offloaded
 from node.ports.mirrors import Cause
-from node.service.admin.mirror_states import MirrorState
+from node.service.hooks.mirror_states import MirrorState
 
 _TOKEN_CAUSES = (Cause.TOKEN_REFUSED, Cause.TOKEN_UNREADABLE, Cause.TARGET_ABSENT)
 """A host hides a private repository from a token that lacks access, so an absent target counts."""

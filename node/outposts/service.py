@@ -24,7 +24,7 @@ from node.protocol.model.outpost_refs import Policy
 from node.protocol.reports import OutpostReport
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 from node.service.repositories.transitions import Transitions
 
 

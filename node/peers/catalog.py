@@ -1,7 +1,7 @@
 """A node's shared view of the lists in ``gitquorum/access``: repository ids, names, first voters
 and cluster records.
 
-``service/access/authorizer.py`` keeps this view current, and ``service/admin/lists.py`` performs
+``service/access/authorizer.py`` keeps this view current, and ``service/records/lists.py`` performs
 its writes. Until the lists are enabled the view is empty, and all members vote on every repository.
 
 A long list is on disk (N7). Lookups and pages are still plain calls: each reads a bounded number of

@@ -51,8 +51,8 @@ from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.moves import Transfers
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
 from node.service.read.reads import Consistency, Reads
+from node.service.records.lists import ListWriter
 from node.service.write.request import WriteRequest, always
 from node.service.write.writes import Writes
 

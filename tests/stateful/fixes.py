@@ -12,8 +12,8 @@ from node.hooks.mirrors import delivery
 from node.maintenance.housekeeping import lfs_gc
 from node.protocol.model import default_branch
 from node.service import sweeps
-from node.service.admin.mirror_rollbacks import MirrorRollbacks
 from node.service.backups import schedules
+from node.service.hooks.mirror_rollbacks import MirrorRollbacks
 from node.service.lfs.files import LargeFileService
 from node.service.pulls.keeper import CommitKeeper
 from node.service.write import client_pushes

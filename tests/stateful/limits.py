@@ -30,8 +30,8 @@ _CONSTANTS = {
     "node.service.metadata.releases.TEXT_BYTES_MAX": RELEASE_BYTES,
     "node.service.metadata.chains.SLACK_BYTES": 0,
     "node.service.metadata.chains.DEPTH_MAX": 8,
-    "node.service.admin.archiver.VERSIONS_MAX": 32,
-    "node.service.admin.archiver.RECENT_VERSIONS": 8,
+    "node.service.archives.archiver.VERSIONS_MAX": 32,
+    "node.service.archives.archiver.RECENT_VERSIONS": 8,
 }
 
 

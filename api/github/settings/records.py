@@ -12,7 +12,7 @@ from api.problems import Problem, problem
 from node.access.records import Record
 from node.github.values import Json
 from node.protocol.consensus.outcome import Outcome
-from node.service.admin.access_edits import Check
+from node.service.records.access_edits import Check
 
 PERMISSIONS = {"read": "pull", "write": "push", "admin": "admin"}
 """GitHub's name for each role."""

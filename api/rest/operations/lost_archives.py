@@ -13,7 +13,7 @@ from node.answers.lost_archives import LostArchive, LostArchives
 from node.facade import Service
 from node.membership.upgrade import UpgradeRefused
 from node.protocol.model.ids import Digest
-from node.service.admin.archive_repair import Loss
+from node.service.archives.repair import Loss
 
 
 class LostArchiveRoutes:

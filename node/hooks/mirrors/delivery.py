@@ -123,7 +123,7 @@ class MirrorDelivery:
     ) -> None:
         self.results = Counter({"ok": 0, "failed": 0})
         self.suspects_rollback = True
-        """Nothing is sent until ``service/admin/mirror_rollbacks.py`` has cleared this."""
+        """Nothing is sent until ``service/hooks/mirror_rollbacks.py`` has cleared this."""
         self._config = env.config
         self._clock = env.clock
         self._journal = storage.journal

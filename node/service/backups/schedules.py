@@ -29,8 +29,8 @@ from node.crypto.keys import KeyRefused
 from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.replica.parts import ClusterView, Environment
-from node.service.admin.lists import ListWriter
 from node.service.backups.report import report
+from node.service.records.lists import ListWriter
 
 Edit = Callable[[Schedule | None], Schedule | None]
 

@@ -31,10 +31,10 @@ from node.protocol.model.reasons import Reason
 from node.protocol.recovery.epochs import MemberState
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.transfer.moves import Transfers
-from node.service.admin.lists import ListWriter
 from node.service.cluster.balancers import REMOVAL_NOTICE_S
 from node.service.cluster.readiness import NodeReadiness
 from node.service.disk import Disk
+from node.service.records.lists import ListWriter
 
 INVITATION_S = 30 * 60
 PAGE = 1000

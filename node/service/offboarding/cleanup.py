@@ -19,8 +19,8 @@ from node.peers.peers import Peers
 from node.ports.errors import ListUnreadable, NodeError
 from node.protocol.model.ids import NodeId
 from node.service.access.authorizer import Access
-from node.service.admin.access_edits import AccessEdits
 from node.service.offboarding.patches import STEP_RECORDS_MAX, write_in_steps
+from node.service.records.access_edits import AccessEdits
 
 FIRST_PASS_S = 300.0
 PASS_EVERY_S = 86_400.0

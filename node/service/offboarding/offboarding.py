@@ -37,13 +37,13 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.queries import HOLDERS_MAX, LockQuery
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.admin.access_edits import AccessEdits
-from node.service.admin.lists import ListWriter, NotWritten
 from node.service.lfs.locks import LockService
 from node.service.offboarding.cleanup import Cleanup
 from node.service.offboarding.held_locks import held_locks
 from node.service.offboarding.patches import trash_changes, trash_patched, write_in_steps
 from node.service.read.directory import Directory
+from node.service.records.access_edits import AccessEdits
+from node.service.records.lists import ListWriter, NotWritten
 
 EXAMINED_MAX = 1000
 SETTLED_MAX = 100

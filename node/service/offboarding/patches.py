@@ -19,8 +19,8 @@ from node.catalog.repository_edits import Tags, listed
 from node.ports.errors import Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import RepoId
-from node.service.admin.access_edits import AccessEdits
-from node.service.admin.lists import NotWritten
+from node.service.records.access_edits import AccessEdits
+from node.service.records.lists import NotWritten
 
 STEP_RECORDS_MAX = 50
 

@@ -53,9 +53,9 @@ from node.replica.parts import Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.distribute import Distributor
 from node.service.access.authorizer import Access
-from node.service.admin.notes import notes_of, with_notes
 from node.service.read.incomplete import why_incomplete
 from node.service.read.reads import Consistency, Reads
+from node.service.records.notes import notes_of, with_notes
 from node.service.repositories.names import NameService
 from node.service.routing import require_local
 from node.service.write.protection import require_lift

@@ -51,10 +51,10 @@ from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
-from node.service.admin.access_edits import AccessEdits
-from node.service.admin.lists import ListWriter, NotWritten
-from node.service.admin.notes import with_notes
 from node.service.read.reads import Consistency, Reads
+from node.service.records.access_edits import AccessEdits
+from node.service.records.lists import ListWriter, NotWritten
+from node.service.records.notes import with_notes
 from node.service.repositories.transitions import Transitions
 from node.service.routing import require_local
 from node.service.write.quotas import QuotaService

@@ -25,7 +25,7 @@ from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import Environment
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 from node.service.repositories.transitions import Transitions
 from node.service.write.request import Admit
 

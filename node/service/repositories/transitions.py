@@ -31,7 +31,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.protocol.model.times import AGREE_MS, UNDECIDED, Now
 from node.replica.parts import ClusterView, Environment
-from node.service.admin.lists import TRIES, ListWriter
+from node.service.records.lists import TRIES, ListWriter
 from node.service.write.request import Admit, WriteRequest, always
 from node.service.write.unused_key import UnusedKey
 from node.service.write.writes import Writes

@@ -12,7 +12,7 @@ from node.command.doctor.network import identities
 from node.command.local.home import ClusterNode
 from node.protocol.model.times import END_MS, Now
 from node.service.access import authorizer
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import site, words

@@ -21,7 +21,7 @@ from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.protocol.messages import History
 from node.service import routing
 from node.service.access import authorizer as access
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.authorization import ACCOUNT, HIDDEN, NO, OK, PATHS, READERS, TABLE, WRITERS
 from tests.support.cluster.harness import free_port_range, git

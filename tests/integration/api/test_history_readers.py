@@ -26,7 +26,7 @@ from node.ports.errors import NoAnswer
 from node.protocol.messages import History, Transaction
 from node.protocol.model.names import RepositoryName
 from node.protocol.recovery import snapshot
-from node.service.admin import archiver
+from node.service.archives import archiver
 from node.service.read.reads import Consistency
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects

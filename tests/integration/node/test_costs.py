@@ -29,7 +29,7 @@ from api.git.smart_http import SmartHttp
 from node.access.records import ACCESS_REPOSITORY
 from node.protocol.messages import Message, Ping, Pong, Query, Status
 from node.protocol.model.ids import ZERO_OID, NodeId
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.git_node import git
 from tests.support.in_process.lockstep import cluster_in_lockstep

@@ -17,8 +17,8 @@ from node.protocol.features import Feature
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_of
-from node.service.admin import access_edits
-from node.service.admin.access_edits import TokenRequest
+from node.service.records import access_edits
+from node.service.records.access_edits import TokenRequest
 from node.service.write.command import Command
 from tests.support.in_process.outposts import WEB, resolved, world
 from tests.support.in_process.runtime import OPERATOR, A, push_to
@@ -125,7 +125,7 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
             await token(w, "reused", may="read")
             await token(w, "revoked")
             await token(w, "next", "eve")
-            monkeypatch.setattr("node.service.admin.token_removal.KEPT", timedelta(days=1))
+            monkeypatch.setattr("node.service.records.token_removal.KEPT", timedelta(days=1))
             await w.cluster[A].runtime.admin.token_removal.round()
             await w.site.edit({"bob": {"tokens": {"late": None}}, "eve": None})
             assert not any(access.state.token(each.sha256) for each in (good | bad).values())

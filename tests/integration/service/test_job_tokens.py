@@ -11,7 +11,7 @@ from node.access.records import RecordRefused, encode
 from node.access.rules import Credential, Right, Ruling, identify
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.refs import Ref
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
 from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import MAIN, OPERATOR, A, oid, simulated

@@ -18,10 +18,10 @@ from node.protocol.model.change import ChangeKind
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import preferred
 from node.replica.host import ReplicaHost
-from node.service.admin import archiver
-from node.service.admin.access_log import LOST_RECORDS
-from node.service.admin.lists import ListWriter
+from node.service.archives import archiver
 from node.service.read.reads import Consistency
+from node.service.records.access_log import LOST_RECORDS
+from node.service.records.lists import ListWriter
 from node.storage.lfs.disk import FOLDER
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster

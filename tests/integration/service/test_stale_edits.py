@@ -14,7 +14,7 @@ from node.access.tokens import sha256_of
 from node.config import Issuer
 from node.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName
-from node.service.admin.access_edits import AccessEdits, TokenRequest
+from node.service.records.access_edits import AccessEdits, TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
 from tests.support.in_process.site import site, words

@@ -15,9 +15,9 @@ from node.command.access import groups, transfer, users
 from node.command.access import protect as protect_command
 from node.command.audit import audit
 from node.command.repo import names as repository_names
-from node.service.admin import access_edits
 from node.service.metadata import required, retention
 from node.service.offboarding.offboarding import Offboarding
+from node.service.records import access_edits
 from node.service.write.protection import Protector
 from tests.simulation.planted.planting import Mutation, replaced, rewritten
 

@@ -3,7 +3,8 @@ tokens. The access log and the audit must lose nothing, and name what the disks 
 
 from node.access.archive import Archives
 from node.access.records import ACCESS_REPOSITORY
-from node.service.admin import archiver, token_removal
+from node.service.archives import archiver
+from node.service.records import token_removal
 from node.storage.lfs.disk import FOLDER
 from tests.stateful.rules import faults, rule
 from tests.stateful.scenario import require

@@ -18,8 +18,8 @@ from node.ports.hooks import Checkpoint, CursorKey, Reception
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.messages import HookCursor
 from node.protocol.model.ids import TxnId
-from node.service.admin.hook_states import HookState, HookStates
-from node.service.admin.hooks import NewHook
+from node.service.hooks.webhook_states import HookState, HookStates
+from node.service.hooks.webhooks import NewHook
 
 KEY = b"k" * 32
 HANGS = 0

@@ -9,7 +9,7 @@ from node.access.state import AccessState
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, TxnId
-from node.service.admin.mirror_states import MirrorState, MirrorStates
+from node.service.hooks.mirror_states import MirrorState, MirrorStates
 
 
 class FakeHost:

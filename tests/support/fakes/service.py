@@ -39,14 +39,14 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import Register
 from node.protocol.queries import Location
 from node.quorum_loss.reports import RecoveryRefused, Stored, StoredPage
-from node.service.admin.access_edits import Edited, NewToken, TokenRequest
-from node.service.admin.access_log import AccessLogPage
 from node.service.cluster.nodes import ClusterReport
 from node.service.cluster.status import NodeState
 from node.service.offboarding.offboarding import EffectPage
 from node.service.pulls import report
 from node.service.read.inspector import ReplicaView
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import Edited, NewToken, TokenRequest
+from node.service.records.access_log import AccessLogPage
 from node.service.repositories.fork import Forked
 from node.service.repositories.owner_renames import RenameProgress
 from node.service.sweeps import Garbage

@@ -3,7 +3,7 @@
 from contextlib import asynccontextmanager
 
 from node.access.rules import Credential
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster
 

@@ -17,8 +17,8 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid
 from node.protocol.model.metadata_refs import PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from node.service.write.command import Command
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects

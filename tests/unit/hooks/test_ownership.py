@@ -7,7 +7,7 @@ from node.access import hook_listing
 from node.access.edit import HookAbsent
 from node.access.records import RecordRefused
 from node.ports.errors import AccessRefused
-from node.service.admin import hook_upkeep
+from node.service.hooks import upkeep as hook_upkeep
 from tests.support.in_process.hook_owners import listed, pushed, undelete
 from tests.support.in_process.runtime import OPERATOR, A, simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, URL, HookCluster

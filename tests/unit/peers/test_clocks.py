@@ -6,7 +6,7 @@ import pytest
 from node.access import operators, sessions
 from node.access.rules import SELF, Credential, Right, Ruling
 from node.ports.errors import AccessRefused, ReadUnavailable
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.regions import Regions
 from tests.support.in_process.runtime import NAME, OPERATOR, A, B, C, InProcessCluster, simulated

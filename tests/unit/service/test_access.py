@@ -30,8 +30,8 @@ from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.quorum import VoterSet
 from node.service.access.authorizer import FOLLOW_SHARE, QUERY_TIMEOUT_S
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (
     MAIN,

@@ -8,7 +8,7 @@ from node.access.expiry import last_admin_token
 from node.access.tokens import sha256_of
 from node.service.access import expiries
 from node.service.access.expiries import IN_USE_DAYS, REFRESH_S
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.last_uses import day, days_pass, recording, restart, use
 from tests.support.in_process.runtime import OPERATOR, A, B, simulated
 from tests.support.metrics import Figures

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 from node.common.tasks import cancel_all
 from node.ports.errors import ReadUnavailable
-from node.service.admin.hook_upkeep import EXPIRY_ROUNDS, ROUND_S, HookUpkeep
+from node.service.hooks.upkeep import EXPIRY_ROUNDS, ROUND_S, HookUpkeep
 from tests.support.in_process.runtime import A, simulated
 
 

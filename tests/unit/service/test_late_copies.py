@@ -10,8 +10,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import Delegate
 from node.protocol.recovery import snapshot
 from node.replica.host import ReplicaHost
-from node.service.admin.lists import ListWriter
 from node.service.cluster import delegated
+from node.service.records.lists import ListWriter
 from node.service.write.writes import Writes
 from tests.support.in_process.moves import Placed, hand_over
 from tests.support.in_process.names import Client, committed

@@ -16,9 +16,9 @@ from node.command.audit.rights import Rights
 from node.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
-from node.service.admin import access_edits, part_removal
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records import access_edits, part_removal
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.runtime import OPERATOR, A, B, C, simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, HookCluster
 

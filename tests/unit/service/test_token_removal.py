@@ -12,7 +12,7 @@ from node.access.records import tokens_of
 from node.access.rules import Credential
 from node.catalog.repository_edits import DAY_MS
 from node.protocol.features import Feature
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.accounts import WEB
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A, B, InProcessCluster, simulated
@@ -31,7 +31,7 @@ async def remaining(cluster, *days_ahead):
 @simulated
 async def test_a_job_token_is_removed_a_week_after_it_has_expired(monkeypatch, in_part):
     monkeypatch.setattr(parts, "INLINE_MAX", 1 if in_part else 100)
-    monkeypatch.setattr("node.service.admin.token_removal.PURGED_MAX", 1)
+    monkeypatch.setattr("node.service.records.token_removal.PURGED_MAX", 1)
     lifetimes = {"daily": None, "job-1": 1, "job-2": 1, "long-job": 5 * 1440}
     async with InProcessCluster(access="tokens", trash_days=7) as cluster:
         committed(await Client(cluster, A, OPERATOR).create(WEB))

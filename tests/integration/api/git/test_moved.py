@@ -6,7 +6,7 @@ import pytest
 from api.git.moved import NoticeInserter
 from api.git.pkt import FLUSH_PKT, pkt
 from api.server.limits import Limits
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.front_end import serving
 from tests.support.in_process.names import Client, committed
 from tests.support.in_process.runtime import OPERATOR, A

@@ -11,7 +11,7 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from api.github.root import EXCLUDED
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.support.gh import HOST, Gh, load_balancer
 from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.runtime import OPERATOR

@@ -8,7 +8,7 @@ from datetime import timedelta
 import pytest
 
 from api.github.root import EXCLUDED
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests import ROOT
 from tests.support.gh import HOST, Gh, load_balancer
 from tests.support.github import Api

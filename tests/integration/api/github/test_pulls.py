@@ -9,9 +9,9 @@ from node.protocol.levels import HIGHEST
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.pulls import edits
-from node.service.admin.access_edits import TokenRequest
 from node.service.pulls import pushers, requests
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.git_node import git
 from tests.support.in_process.runtime import OPERATOR, A, B, C

@@ -6,10 +6,10 @@ import pytest
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
 from node.pulls import edits
-from node.service.admin.access_edits import TokenRequest
 from node.service.pulls import makers
 from node.service.pulls.reads import PullReader
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from tests.support.github import WEB, Api
 from tests.support.in_process.runtime import OPERATOR
 from tests.support.pulls import ROLES, team

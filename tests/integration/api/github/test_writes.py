@@ -15,8 +15,8 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.replica import syncer
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from node.storage.git.packs import repacker
 from tests.support.github import NATIVE, WEB, Api, file, files
 from tests.support.in_process.git_node import git

@@ -14,7 +14,7 @@ from api.git.smart_http import SmartHttp
 from api.lfs.app import ROUTES
 from node.access import tickets
 from node.access.rules import Credential
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from node.storage.lfs import outgoing
 from tests.support.asgi import Answer, ask
 from tests.support.in_process.git_node import git_node

@@ -16,8 +16,8 @@ from node.client.repositories import next_page
 from node.ports.errors import HistorySkipped
 from node.protocol.model.names import RepositoryName
 from node.replica import history as history_module
-from node.service.admin import access_log
 from node.service.read.reads import Consistency
+from node.service.records import access_log
 from tests.support.asgi import ask
 from tests.support.in_process.runtime import OPERATOR, A
 from tests.support.in_process.site import Visitor, WebSite, site

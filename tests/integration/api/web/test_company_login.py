@@ -15,8 +15,8 @@ from node.command.local.init import settings_toml
 from node.config import Issuer
 from node.protocol.model.names import RepositoryName
 from node.service.access import code_flow
-from node.service.admin import sign_ins
 from node.service.read.reads import Consistency
+from node.service.sign_in import sign_ins
 from tests.support.fakes.issuer import other_key
 from tests.support.in_process.company import GROUPS, PUBLIC, SECRET, world
 from tests.support.in_process.runtime import OPERATOR, A, B, C

@@ -15,8 +15,8 @@ from node.access import operators
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
-from node.service.admin.access_edits import TokenRequest
 from node.service.read.reads import Consistency
+from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.runtime import OPERATOR, A, B, C
 from tests.support.in_process.site import HOST, Visitor, WebSite, site, words
 

@@ -1,7 +1,7 @@
 """Steps with a token of the repository, and with an account's token that has a limit."""
 
 from node.access.rules import Credential
-from node.service.admin.access_edits import TokenRequest
+from node.service.records.access_edits import TokenRequest
 from tests.stateful.pulls.model import Person, Token
 from tests.stateful.pulls.steps.actions import edited, give_verdict, step, try_to_merge, write
 from tests.support.github import WEB, Api, file

@@ -27,7 +27,7 @@ from node.ports.journal import Journal
 from node.ports.mirrors import DataStamp, DataStampFile
 from node.protocol.features import Feature
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 
 ROUND_S = 5.0
 """How soon the stamp follows a new level or incarnation."""

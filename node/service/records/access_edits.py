@@ -62,9 +62,9 @@ from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access, undecided
-from node.service.admin.lists import ListWriter
-from node.service.admin.notes import with_notes
 from node.service.read.reads import Consistency, Reads
+from node.service.records.lists import ListWriter
+from node.service.records.notes import with_notes
 from node.service.routing import Elsewhere
 from node.service.write.races import Races
 from node.service.write.writes import Writes

@@ -22,8 +22,8 @@ from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
-from node.service.admin.part_removal import PAUSE_S, is_responsible
+from node.service.records.lists import ListWriter
+from node.service.records.part_removal import PAUSE_S, is_responsible
 
 IDLE_S = 3600.0
 KEPT = timedelta(days=7)

@@ -25,8 +25,8 @@ from node.protocol.features import Feature
 from node.protocol.model.times import UNDECIDED
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.admin.hooks import START_DOUBT_MS_MAX, HookService
-from node.service.admin.mirror_states import MirrorReports, MirrorState, MirrorStates
+from node.service.hooks.mirror_states import MirrorReports, MirrorState, MirrorStates
+from node.service.hooks.webhooks import START_DOUBT_MS_MAX, HookService
 
 PAGE = 100
 """The number of mirrors in one query to the peers."""

@@ -44,8 +44,8 @@ from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.times import UNDECIDED
 from node.service.access.authorizer import Access
-from node.service.admin.access_edits import AccessEdits
-from node.service.admin.hook_states import HookReports, HookStates
+from node.service.hooks.webhook_states import HookReports, HookStates
+from node.service.records.access_edits import AccessEdits
 
 PAGE = 1000
 STATES_AT_ONCE = 100

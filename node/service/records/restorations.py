@@ -7,7 +7,7 @@ from node.membership.upgrade import UpgradeRefused
 from node.protocol.features import Feature
 from node.replica.parts import Environment, Storage
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 
 
 class Restorations:

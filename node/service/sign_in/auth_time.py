@@ -19,7 +19,7 @@ from node.ports.journal import LevelStore
 from node.protocol.features import Feature
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Fields, SignInUnavailable, advertises_auth_time
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 
 
 class AuthTimeSenders:

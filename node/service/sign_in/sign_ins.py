@@ -28,10 +28,10 @@ from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Attempt, SignInRefused, SignInUnavailable
-from node.service.admin.access_edits import AccessEdits, Patch
-from node.service.admin.auth_time import AuthTimeSenders
-from node.service.admin.lists import ListWriter
 from node.service.read.directory import Directory
+from node.service.records.access_edits import AccessEdits, Patch
+from node.service.records.lists import ListWriter
+from node.service.sign_in.auth_time import AuthTimeSenders
 
 REDEEMING_MAX = 32
 """The maximum number of codes that a node redeems concurrently."""

@@ -14,7 +14,7 @@ from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.replica.parts import ClusterView
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 
 IDLE_S = 30.0
 PAUSE_S = 0.5

@@ -26,7 +26,7 @@ from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
 from node.service.access.authorizer import Access
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 
 ROUND_S = 5.0
 EXPIRY_ROUNDS = 720

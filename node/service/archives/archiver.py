@@ -41,7 +41,7 @@ from node.replica.history import HistoryReader
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 from node.replica.transfer.relay import Relays
-from node.service.admin.lists import ListWriter
+from node.service.records.lists import ListWriter
 from node.service.write.push import as_stream
 
 IDLE_S = 60.0

@@ -1,2 +1,0 @@
-"""Edits the accounts, rights, webhooks, and lists of nodes and repositories that are stored in
-``gitquorum/access``."""

@@ -1,0 +1,1 @@
+"""Moves old access records to archives, and repairs those archives."""

@@ -1,0 +1,1 @@
+"""Manages webhooks and push mirrors. ``node/hooks`` sends what they ask for."""

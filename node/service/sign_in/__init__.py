@@ -1,0 +1,1 @@
+"""Company login in the browser."""
