@@ -20,7 +20,8 @@ from api.outpost_routing import has_outpost_route, nearest
 from api.problems import Problem, code_field, problem
 from api.rate_limiter import RateLimiter
 from api.request_log import TOKEN_HEADERS, ReadKind, client_address, log_entry_of
-from node.access import expiry, rules
+from node.access import rules
+from node.access.credentials import expiry
 from node.access.rules import (
     ANONYMOUS,
     CLUSTER,

@@ -19,8 +19,8 @@ from api.rest.router import RestRouter
 from api.web.contents import QUERY_LENGTH_MAX
 from api.web.guest_jobs import run_restricted
 from api.web.revisions import rev_of
+from node.access.protection.shown_refs import ShownRefs
 from node.access.rules import ANONYMOUS
-from node.access.shown_refs import ShownRefs
 from node.answers.repositories import SearchResult
 from node.facade import Service
 from node.ports.errors import FetchFailed

@@ -20,7 +20,7 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 
 from node.access.archive import blocks_of, content_of, tags_by_blob
-from node.access.new_tokens import PURGED_MAX
+from node.access.credentials.new_tokens import PURGED_MAX
 from node.access.records import ACCESS_REPOSITORY
 from node.client.rest import request
 from node.command.drill.push import ZERO, Fate, commit

@@ -27,7 +27,7 @@ from functools import partial
 from typing import Any
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.access.hooks import HOOKS_MAX
+from node.access.hooks.hooks import HOOKS_MAX
 from node.client.rest import request
 from node.command.drill.push import ZERO, commit
 from node.command.local import processes

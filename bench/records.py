@@ -35,7 +35,7 @@ from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.idle import process_of
 from bench.long_list import released_cluster
 from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
-from node.access.tokens import sha256_of
+from node.access.credentials.tokens import sha256_of
 from node.client.rest import Connection, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.drill.push import ZERO, Fate, commit

@@ -32,7 +32,7 @@ from pydantic_settings import (
     TomlConfigSettingsSource,
 )
 
-from node.access.hooks import split_url
+from node.access.hooks.hooks import split_url
 from node.access.records import RESERVED
 from node.common.fault_points import FaultPoint
 from node.common.text.files import read_toml

@@ -17,7 +17,7 @@ from types import MappingProxyType
 from api.git.fetch_request import LsRefs
 from api.git.pkt import FLUSH_PKT, pkt, pkt_lines
 from node import __version__
-from node.access.shown_refs import ShownRefs
+from node.access.protection.shown_refs import ShownRefs
 from node.access.state import AccessState
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.object_format import ObjectFormat

@@ -33,7 +33,7 @@ from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind
 from api.site import base_url
-from node.access.expiry import warning
+from node.access.credentials.expiry import warning
 from node.access.rules import Credential, Right, Ruling
 from node.config import Config
 from node.facade import Service

@@ -14,8 +14,8 @@ from api.github.settings import status_checks
 from api.problems import problem
 from api.rest.ref_pages import REFS_INLINE_MAX
 from api.web.revisions import Rev
-from node.access.protect import Rule
-from node.access.ref_patterns import lookup
+from node.access.protection.protect import Rule
+from node.access.protection.ref_patterns import lookup
 from node.common.tasks import offloaded
 from node.github.values import Json, escaped
 from node.protocol.model.ids import RefName

@@ -25,7 +25,7 @@ from api.lfs.problems import lfs_problem, problem_of
 from api.problems import problem
 from api.web.releases import download_asset, visible_releases
 from api.web.revisions import default_branch
-from node.access import protect
+from node.access.protection import protect
 from node.common.text.asset_name import NAME_LENGTH_MAX, asset_name
 from node.github.values import Json, timestamp
 from node.ports.errors import DiskFull, FileRefused

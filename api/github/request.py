@@ -27,7 +27,7 @@ from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev, rev_of
 from node.access import rules
-from node.access.protect import Rule, rules_of
+from node.access.protection.protect import Rule, rules_of
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.access.state import AccessState

@@ -13,8 +13,8 @@ from api.lfs.call import Call, shown
 from api.lfs.problems import problem_of
 from api.problems import problem
 from api.site import base_url
+from node.access.credentials.tickets import LIFETIME_S
 from node.access.rules import Credential, Right
-from node.access.tickets import LIFETIME_S
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.names import RepositoryName

@@ -38,13 +38,13 @@ from api.rest.parameters import (
 )
 from api.rest.router import RestRouter
 from node.access import changes
+from node.access.credentials.tokens import MINUTES_MAX
 from node.access.log import RecordChange, concerns
+from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.reach import editable
 from node.access.records import ACCESS_REPOSITORY, check_name, for_logs
-from node.access.ref_patterns import LIMIT_PATTERNS_MAX
 from node.access.roles import role_of_account, roles_of, visible_to
 from node.access.rules import CLUSTER, Right, client_of, right_of, right_to_record
-from node.access.tokens import MINUTES_MAX
 from node.answers.access import (
     AccessChange,
     AccessChanged,

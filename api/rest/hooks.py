@@ -12,9 +12,9 @@ from api.rest.bodies import read_json
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.hook_events import EVENTS, PUSH, SentEventName
-from node.access.hooks import PATTERNS_MAX, URL_LENGTH_MAX
-from node.access.ref_patterns import LIMIT_PATTERNS_MAX
+from node.access.hooks.hook_events import EVENTS, PUSH, SentEventName
+from node.access.hooks.hooks import PATTERNS_MAX, URL_LENGTH_MAX
+from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
 from node.answers.access import AccessChanged
 from node.answers.hooks import HookList, HookMade, HookShown, HookTested
 from node.answers.outcomes import Unsettled

@@ -11,10 +11,10 @@ from api.rest.openapi import READ_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
 from node.access import parts
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.records import keys_of, tokens_of
 from node.access.rules import Credential, Right, client_of
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 from node.answers.access import CredentialUse, LastUsePage
 from node.facade import Service
 from node.protocol.model.names import FULL_NAME_LENGTH_MAX, RepositoryName, check_owner

@@ -13,9 +13,9 @@ from api.rest.hooks import HOOK_PROPERTIES
 from api.rest.openapi import BODY_PROBLEMS, READ_PROBLEMS, WRITE_PROBLEMS, documented
 from api.rest.parameters import Cursor, Limit, read_cursor, write_cursor
 from api.rest.router import RestRouter
-from node.access.hooks import OVERWRITES_MAX, PATTERNS_MAX, URL_LENGTH_MAX, ConflictId
-from node.access.mirrors import TOKEN_BYTES_MAX
-from node.access.ref_patterns import LIMIT_PATTERNS_MAX
+from node.access.hooks.hooks import OVERWRITES_MAX, PATTERNS_MAX, URL_LENGTH_MAX, ConflictId
+from node.access.hooks.mirrors import TOKEN_BYTES_MAX
+from node.access.protection.ref_patterns import LIMIT_PATTERNS_MAX
 from node.answers.access import AccessChanged
 from node.answers.mirrors import (
     MirrorConflictShown,

@@ -16,7 +16,7 @@ from fastapi import Request, Response
 from api.rest.answers import answer
 from api.rest.openapi import COMMON_PROBLEMS, documented
 from api.rest.router import RestRouter
-from node.access.ssh_keys import fingerprint_of_line
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.answers.nodes import Authorities, Ssh
 from node.common.text.hosts import canonical_host
 from node.config import Config

@@ -29,9 +29,9 @@ from api.rest.parameters import (
 )
 from api.rest.ref_pages import RefPages
 from api.rest.router import RestRouter
+from node.access.protection.shown_refs import ShownRefs
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Right, Who, right_of
-from node.access.shown_refs import ShownRefs
 from node.answers.history import HistoryAnswer
 from node.answers.repositories import (
     Listed,

@@ -13,7 +13,7 @@ from api.git.exchange import GitExchange
 from api.git.fetch_request import BadFetchRequest
 from api.git.pkt import FLUSH_PKT, PACKET_BYTES_MAX, packet_size, packets, pkt
 from api.ssh.call import Call
-from node.access.shown_refs import ShownRefs
+from node.access.protection.shown_refs import ShownRefs
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import RemoteArchive
 from node.ports.stored import Stored

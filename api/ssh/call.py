@@ -19,7 +19,7 @@ from api.problems import new_request_id
 from api.rate_limiter import RateLimiter
 from api.request_log import ReadKind, RequestLog, RequestLogEntry
 from api.ssh.channel import Channel
-from node.access.expiry import warning
+from node.access.credentials.expiry import warning
 from node.access.rules import Credential, Right
 from node.config import Config
 from node.facade import Service

@@ -14,7 +14,7 @@ from api.ssh.channel import Channel
 from api.ssh.fetch import fetch_v0, fetch_v2
 from api.ssh.forwarding import forward
 from api.ssh.push import push
-from node.access.expiry import warning
+from node.access.credentials.expiry import warning
 from node.access.rules import SELF, Credential, Right
 from node.peers.outages import Patience
 from node.ports.errors import AccessRefused, ReadUnavailable

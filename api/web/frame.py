@@ -22,7 +22,7 @@ from starlette.responses import Response
 from api.etags import REVALIDATE, etag_of, is_cached
 from api.web import static
 from api.web.page_request import Page, PageRequest
-from node.access import expiry
+from node.access.credentials import expiry
 from node.access.rules import Right
 from node.ports.errors import NodeError
 from node.protocol.model.ids import RepoId

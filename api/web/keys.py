@@ -4,8 +4,8 @@ settings."""
 from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
+from node.access.credentials.ssh_keys import public_key
 from node.access.records import Record, keys_of
-from node.access.ssh_keys import public_key
 from node.protocol.model.names import check_token_name
 
 

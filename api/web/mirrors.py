@@ -6,9 +6,9 @@ from dataclasses import dataclass
 from api.web import forms
 from api.web.forms import Fields, NotDone, SubmittedForm
 from api.web.page_request import PageRequest
-from node.access.hooks import hook_name
-from node.access.protect import full_pattern
-from node.access.ref_patterns import unmatched
+from node.access.hooks.hooks import hook_name
+from node.access.protection.protect import full_pattern
+from node.access.protection.ref_patterns import unmatched
 from node.common.tasks import offloaded
 from node.ports.mirrors import Cause
 from node.service.hooks.mirror_states import MirrorState

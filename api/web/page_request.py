@@ -16,10 +16,10 @@ from api.problems import problem
 from api.rest.bodies import read_body
 from api.site import base_url
 from api.sub_path import root_of
-from node.access import sessions
+from node.access.credentials import sessions
+from node.access.protection.shown_refs import ShownRefs
 from node.access.records import Name
 from node.access.rules import ANONYMOUS, CLUSTER, Credential, Right, Who, right_of
-from node.access.shown_refs import ShownRefs
 from node.common.platform.machine import Sampler
 from node.config import Config
 from node.facade import Service

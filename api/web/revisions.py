@@ -5,7 +5,7 @@ import heapq
 import re
 from dataclasses import dataclass
 
-from node.access.shown_refs import ShownRefs
+from node.access.protection.shown_refs import ShownRefs
 from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX

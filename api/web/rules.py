@@ -9,7 +9,9 @@ from api.problems import shortened
 from api.web import forms, removals
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
-from node.access.protect import ALWAYS, full_pattern
+from node.access.protection.protect import ALWAYS, full_pattern
+from node.access.protection.reporters import why_unknown
+from node.access.protection.rule_patches import completed
 from node.access.records import (
     APPROVALS_MAX,
     CREDENTIAL_PREFIX,
@@ -19,8 +21,6 @@ from node.access.records import (
     protect_of,
 )
 from node.access.removals import Json, added_to
-from node.access.reporters import why_unknown
-from node.access.rule_patches import completed
 from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
 

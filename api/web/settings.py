@@ -18,7 +18,7 @@ from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
-from node.access.protect import rules_of
+from node.access.protection.protect import rules_of
 from node.access.records import SYSTEM, Record, RepositoryRecord
 from node.access.removals import Json
 from node.access.roles import ACCOUNTS, Holder, roles_of

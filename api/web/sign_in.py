@@ -14,7 +14,7 @@ from starlette.responses import RedirectResponse, Response
 from api.request_log import log_entry_of
 from api.web.frame import framed
 from api.web.page_request import CONFIRMATION_COOKIE, NotFound, Page, PageRequest
-from node.access import sessions
+from node.access.credentials import sessions
 from node.access.records import RecordRefused
 from node.access.rules import Credential
 from node.config import Issuer

@@ -12,9 +12,10 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 from hashlib import sha256
 from typing import Any
 
-from node.access import links, parts
+from node.access import parts
+from node.access.credentials import links
 from node.access.edit import merged
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.access.records import RecordRefused, as_json
 from node.access.state import AccessState
 

@@ -5,8 +5,9 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from node.access import links, parts
-from node.access.hooks import Hook
+from node.access import parts
+from node.access.credentials import links
+from node.access.hooks.hooks import Hook
 from node.access.records import Record, for_logs, parts_of
 from node.access.state import AccessState
 

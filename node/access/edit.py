@@ -16,11 +16,14 @@ from typing import TypeVar
 
 import msgspec
 
-from node.access import links, parts, visibility
+from node.access import parts, visibility
+from node.access.credentials import links
+from node.access.credentials.ssh_keys import Key, public_key
 from node.access.entries import Entries, Field
 from node.access.former_names import in_present_names
-from node.access.hook_rights import of_pattern
-from node.access.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName, short_name
+from node.access.hooks.hook_rights import of_pattern
+from node.access.hooks.hooks import IMPORTED_MAX, PREFIX, Format, Hook, HookName, short_name
+from node.access.protection.rule_patches import with_completed_rules
 from node.access.records import (
     RECORD_BYTES_MAX,
     RESERVED,
@@ -46,9 +49,7 @@ from node.access.records import (
     tokens_of,
     with_fields,
 )
-from node.access.rule_patches import with_completed_rules
 from node.access.rules import Credential, Right
-from node.access.ssh_keys import Key, public_key
 from node.access.state import AccessState
 from node.protocol.features import Feature
 from node.protocol.model.ids import RefName

@@ -8,7 +8,7 @@ from typing import Annotated, Any, Literal, NamedTuple, Protocol, TypeVar
 
 import msgspec
 
-from node.access.tokens import Token
+from node.access.credentials.tokens import Token
 from node.protocol.model.ids import RefName
 
 Role = Literal["read", "write", "admin"]

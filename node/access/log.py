@@ -11,7 +11,7 @@ from typing import NamedTuple, Self
 import msgspec
 
 from node.access.entries import decode_value, entry_of
-from node.access.hooks import Hook, patterns_of
+from node.access.hooks.hooks import Hook, patterns_of
 from node.access.records import (
     NAME_LISTS,
     REPOSITORY_PREFIX,

@@ -11,7 +11,7 @@ from functools import partial
 from heapq import merge
 from itertools import groupby
 
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.access.records import check_name
 from node.access.rules import CLUSTER, Right, Who, right_to_record
 from node.access.state import AccessState

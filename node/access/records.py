@@ -12,13 +12,13 @@ from zlib import crc32
 
 import msgspec
 
+from node.access.credentials.links import in_force, is_further, issuer_of
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
-from node.access.hooks import PREFIX, Hook, HookName, hook_name, short_name
-from node.access.links import in_force, is_further, issuer_of
-from node.access.ref_patterns import check_pattern, is_plain
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
+from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
+from node.access.protection.ref_patterns import check_pattern, is_plain
 from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
 from node.protocol.features import Feature

@@ -9,11 +9,11 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from node.access import links
+from node.access.credentials import links
 from node.access.edit import merged
-from node.access.protect import ALWAYS
+from node.access.protection.protect import ALWAYS
+from node.access.protection.rule_patches import adds_approvals, with_completed_rules
 from node.access.records import NAME_LISTS, Protection
-from node.access.rule_patches import adds_approvals, with_completed_rules
 from node.access.rules import RIGHTS
 from node.access.visibility import completed
 

@@ -9,13 +9,13 @@ from itertools import groupby
 from typing import NamedTuple
 
 from node.access import parts
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.entries import Entries
 from node.access.records import Group, RepositoryRecord
 from node.access.rules import Right, allowed_by, rights
-from node.access.ssh_keys import Key
 from node.access.state import AccessState
 from node.access.terms import Term
-from node.access.tokens import Token
 from node.protocol.model.ids import RepoId
 
 ACCOUNTS = "1"

@@ -11,10 +11,12 @@ from datetime import date, datetime
 from enum import Enum, IntEnum
 from typing import NamedTuple
 
-from node.access import links
 from node.access.actors import Actor
-from node.access.hooks import OPERATOR, PREFIX
-from node.access.makers import Made
+from node.access.credentials import links
+from node.access.credentials.makers import Made
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token, sha256_of
+from node.access.hooks.hooks import OPERATOR, PREFIX
 from node.access.records import (
     ACCESS_REPOSITORY,
     RESERVED,
@@ -27,10 +29,8 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
-from node.access.ssh_keys import Key
 from node.access.state import AccessState
 from node.access.terms import maker_of
-from node.access.tokens import Token, sha256_of
 from node.catalog.repositories import requested_name
 from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, OwnerId, RepoId

@@ -20,8 +20,9 @@ from operator import attrgetter
 from typing import Any, NamedTuple, Protocol, Self, TypeVar
 
 from node.access import parts
+from node.access.credentials.tokens import Token
 from node.access.entries import Entries, PartEntry, dropped_tag, inline
-from node.access.hooks import PREFIX, Hook
+from node.access.hooks.hooks import PREFIX, Hook
 from node.access.records import (
     KEYS_TAG,
     ROLES,
@@ -43,7 +44,6 @@ from node.access.terms import (
     subject_text,
     target_of,
 )
-from node.access.tokens import Token
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
 from node.common.bounded_dict import LruCache

@@ -18,8 +18,10 @@ from enum import StrEnum, unique
 from hashlib import sha256
 from unicodedata import normalize
 
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.entries import PART_PREFIX, Dropped, PartEntry, decode_part_tag
-from node.access.hooks import OPERATOR, Hook
+from node.access.hooks.hooks import OPERATOR, Hook
 from node.access.records import (
     ROLES,
     Group,
@@ -41,8 +43,6 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 from node.protocol.model.ids import RefName, number_of
 from node.protocol.model.names import NameRefused
 

@@ -15,8 +15,8 @@ from datetime import UTC, datetime
 
 from msgspec.structs import replace
 
-from node.access.hook_rights import covering, creator_administers, of_owner, of_pattern
-from node.access.hooks import OPERATOR, PATTERNS_MAX, Deleted, Hook
+from node.access.hooks.hook_rights import covering, creator_administers, of_owner, of_pattern
+from node.access.hooks.hooks import OPERATOR, PATTERNS_MAX, Deleted, Hook
 from node.access.records import encode, tag_of
 from node.access.rules import rights
 from node.access.state import AccessState

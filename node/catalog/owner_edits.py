@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.edit import CHANGED_BYTES_MAX, CHANGED_MAX
 from node.access.former_names import ROLE_FIELDS, with_names
-from node.access.hooks import Hook, short_name
+from node.access.hooks.hooks import Hook, short_name
 from node.access.records import (
     RESERVED,
     Group,

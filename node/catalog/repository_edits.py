@@ -17,7 +17,7 @@ from msgspec.structs import replace
 from node.access import parts
 from node.access.changes import SettingChange, between
 from node.access.entries import inline
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.access.records import (
     KEYS_TAG,
     RecordRefused,

@@ -4,7 +4,7 @@ import time
 from collections.abc import Mapping
 from datetime import datetime
 
-from node.access.operators import VALID_S
+from node.access.credentials.operators import VALID_S
 from node.answers.nodes import Health
 from node.checks.check import Check, Reports
 

@@ -5,9 +5,9 @@ from collections.abc import Callable, Mapping
 from collections.abc import Set as AbstractSet
 from typing import Any
 
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
+from node.access.protection.rule_patches import adds_approvals
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, decode, encode
-from node.access.rule_patches import adds_approvals
 from node.answers.records import ShownRecord
 from node.client.records import Patch, portions
 

@@ -75,7 +75,7 @@ class CredentialStore:
     def sign_in_code(self, url: str) -> str:
         """Returns the code that signs an operator in to the web UI at ``url``, or an empty string
         for other users."""
-        from node.access import operators
+        from node.access.credentials import operators
 
         cluster = self._cluster()
         if cluster and _is_open(cluster):
@@ -121,7 +121,7 @@ class CredentialStore:
             return secret
 
     def _sign(self, to: str) -> str:
-        from node.access import operators
+        from node.access.credentials import operators
         from node.command.local.folders import newest_list
         from node.crypto.keys import KeyRefused, read_private
         from node.protocol.model.ids import NodeId

@@ -19,7 +19,7 @@ from cryptography.hazmat.primitives.serialization import (
     load_ssh_private_key,
 )
 
-from node.access.ssh_keys import fingerprint_of_line
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.common.text.files import decode
 from node.crypto.key_files import state_of
 from node.crypto.keys import KeyRefused, read_secret

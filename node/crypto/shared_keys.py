@@ -13,7 +13,7 @@ from typing import Literal
 
 import msgspec
 
-from node.access.ssh_keys import fingerprint_of_line
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.config import Config
 from node.crypto.authority import CA, Authority, read_authorities, write_authorities
 from node.crypto.certificates import issued_by_cluster

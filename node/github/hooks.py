@@ -1,6 +1,6 @@
 """Webhooks, and the event that tests one."""
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.config import Config
 from node.github.repositories import user
 from node.github.values import Json, timestamp

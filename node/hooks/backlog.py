@@ -16,7 +16,7 @@ from dataclasses import dataclass
 from itertools import islice
 from math import inf
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.ports.mirrors import MirrorFailed
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet

@@ -12,7 +12,7 @@ from itertools import islice
 from typing import TypeVar
 from weakref import WeakValueDictionary
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.state import AccessState
 from node.hooks.backlog import Backlog, Copy, id_of
 from node.protocol.messages import HookCursor

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Iterable, Mapping
 from itertools import takewhile
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.hooks.backlog import id_of
 from node.hooks.cursors import Cursors, higher, key_of
 from node.ports.hooks import CursorKey

@@ -16,9 +16,10 @@ from urllib.parse import urlencode
 
 import msgspec
 
-from node.access import hook_rights, rules
-from node.access.hook_events import PUSH
-from node.access.hooks import Hook, patterns_of, short_name, split_url
+from node.access import rules
+from node.access.hooks import hook_rights
+from node.access.hooks.hook_events import PUSH
+from node.access.hooks.hooks import Hook, patterns_of, short_name, split_url
 from node.access.rules import Credential, Right, Ruling
 from node.access.state import AccessState
 from node.common.tasks import offloaded

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.access.ref_patterns import lookup
+from node.access.protection.ref_patterns import lookup
 from node.access.rules import client_of
 from node.catalog.repositories import Event, Lists
 from node.catalog.restoration import RESTORED

@@ -17,9 +17,9 @@ queue it too.
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 
-from node.access import hook_rights
-from node.access.hooks import PREFIX, Hook
-from node.access.mirrors import has_mirrors
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import PREFIX, Hook
+from node.access.hooks.mirrors import has_mirrors
 from node.access.records import tag_of
 from node.common.bounded_dict import BoundedDict
 from node.hooks.backlog import id_of

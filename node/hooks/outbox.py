@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from math import inf
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Failing
 from node.hooks.events import Movement, RefPush
 from node.hooks.request_events import RequestEvent, RequestHistory

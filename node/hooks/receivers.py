@@ -21,7 +21,7 @@ import aiohttp
 import structlog
 from yarl import URL
 
-from node.access.hooks import split_url
+from node.access.hooks.hooks import split_url
 from node.net.proxies import BadProxy, ProxyOptions, proxy_options
 from node.net.resolver import UncachedConnector
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception

@@ -9,7 +9,7 @@ from typing import NamedTuple, Protocol
 import msgspec
 from msgspec.structs import replace
 
-from node.access.hooks import Format
+from node.access.hooks.hooks import Format
 from node.github import pull_events
 from node.github.pull_events import Subject
 from node.github.pulls import PullShapes

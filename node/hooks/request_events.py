@@ -8,8 +8,8 @@ version. A restore, a recovery and an import write no notes, so they announce no
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from node.access.hooks import Hook
-from node.access.ref_patterns import lookup
+from node.access.hooks.hooks import Hook
+from node.access.protection.ref_patterns import lookup
 from node.access.rules import client_of
 from node.hooks.events import EventHistory
 from node.protocol.model.change import Change, Request

@@ -21,9 +21,9 @@ from math import inf
 import structlog
 from msgspec import structs
 
-from node.access import hook_rights
-from node.access.hooks import Hook
-from node.access.mirrors import has_mirrors
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import Hook
+from node.access.hooks.mirrors import has_mirrors
 from node.access.terms import Term
 from node.catalog.restoration import held_back, holds_webhooks
 from node.common.fair_shares import FairShares

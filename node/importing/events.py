@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from urllib.parse import urlencode
 
-from node.access.hook_events import PUSH
-from node.access.ref_patterns import lookup
+from node.access.hooks.hook_events import PUSH
+from node.access.protection.ref_patterns import lookup
 from node.answers.hooks import HookList, HookShown
 from node.client.progress import Reporter
 from node.client.repositories import path_of, repository_name

@@ -4,7 +4,7 @@ Without ``--prune``, no commit ever becomes unreachable."""
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from node.access.short_names import namesakes, tracked_as
+from node.access.protection.short_names import namesakes, tracked_as
 from node.protocol.model.ids import RefName
 from node.protocol.model.outpost_refs import KEPT_PREFIXES
 

@@ -1,18 +1,25 @@
 """Finds the current status of a credential that was used to push to an outpost (H6). Reads
 ``gitquorum/access`` history.
 
-The credential still exists, has expired, or was revoked. ``access/succession.py`` determines which
+The credential still exists, has expired, or was revoked. ``access/credentials/succession.py`` determines which
 case applies after each change to the holder's record. Methods raise ``NodeError``.
 """
 
 from contextlib import aclosing
 
+from node.access.credentials.succession import (
+    Held,
+    expired,
+    held,
+    is_untouched,
+    keeps_part,
+    successor,
+)
+from node.access.credentials.tokens import Token
 from node.access.parts import excerpt
 from node.access.records import tag_of
 from node.access.rules import Credential
 from node.access.state import AccessState
-from node.access.succession import Held, expired, held, is_untouched, keeps_part, successor
-from node.access.tokens import Token
 from node.outposts.ref_history import Admission
 from node.protocol.model.ids import RepoId
 from node.replica.history import HistoryReader

@@ -180,7 +180,7 @@ class DataStamp:
 
     incarnation: int
     generation: str
-    """The mirrors' generation (``node/access/mirrors.py``), as far as the node knew it."""
+    """The mirrors' generation (``node/access/hooks/mirrors.py``), as far as the node knew it."""
     loss_accepted: bool = False
     is_copy: bool = False
     """Whether the file has been copied since the node wrote it. It is set only by ``load``."""

@@ -14,7 +14,7 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from node.access.hook_events import RequestEventName
+from node.access.hooks.hook_events import RequestEventName
 from node.protocol.model.change import Request
 from node.protocol.model.ids import Oid
 from node.pulls.edits import Edited

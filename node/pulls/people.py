@@ -4,8 +4,8 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from node.access.actors import Actor
-from node.access.protect import Rule, lists_client
-from node.access.ref_patterns import lookup
+from node.access.protection.protect import Rule, lists_client
+from node.access.protection.ref_patterns import lookup
 from node.access.rules import CLUSTER, Right, Who, client_of, right_of
 from node.access.state import AccessState
 from node.protocol.model.ids import RepoId

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import NamedTuple
 
-from node.access.protect import Rule, lists_client
+from node.access.protection.protect import Rule, lists_client
 from node.access.records import EVERY_WRITER
 from node.access.rules import Who, is_guest, right_of
 from node.access.state import AccessState

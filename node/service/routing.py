@@ -14,8 +14,8 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Self
 
+from node.access.credentials.signed import Form
 from node.access.records import ACCESS_REPOSITORY
-from node.access.signed import Form
 from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.fencing import Fence

@@ -16,7 +16,7 @@ from functools import partial
 import asyncssh
 from asyncssh.kex import get_kex_algs
 
-from node.access.ssh_keys import fingerprint_of
+from node.access.credentials.ssh_keys import fingerprint_of
 from node.common.platform.system import TCP_NOTSENT_LOWAT
 from node.net import tcp
 from node.ssh import ipc

@@ -16,7 +16,7 @@ from pathlib import Path
 from types import TracebackType
 from typing import Any
 
-from node.access.operators import PAGE
+from node.access.credentials.operators import PAGE
 from node.client.rest import NodeSilent, acting_with, request
 from node.command.credential_store import CredentialStore
 from node.command.local.home import Home

@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from node.access.protect import RefusedUpdates, refused
+from node.access.protection.protect import RefusedUpdates, refused
 from node.access.rules import identify
 from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate

@@ -4,7 +4,7 @@ from starlette.responses import Response
 
 from api.github.pulls.calls import commit_in
 from api.github.request import ApiRequest
-from node.access.protect import covering
+from node.access.protection.protect import covering
 from node.github.values import Json, timestamp
 from node.pulls.records import branch_ref
 from node.service.metadata import statuses

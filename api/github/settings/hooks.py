@@ -11,9 +11,9 @@ from msgspec import Struct
 
 from api.github.request import ApiRequest
 from api.github.settings import fixed, hook_events, records
-from node.access.hook_events import fields_for
-from node.access.hook_rights import of_pattern
-from node.access.hooks import PREFIX, Hook, HookName, short_name
+from node.access.hooks.hook_events import fields_for
+from node.access.hooks.hook_rights import of_pattern
+from node.access.hooks.hooks import PREFIX, Hook, HookName, short_name
 from node.access.rules import Right
 from node.github.hooks import described
 from node.github.values import Json

@@ -12,8 +12,8 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.github.settings import fixed, records
 from api.problems import problem
+from node.access.credentials.ssh_keys import Key, public_key
 from node.access.records import RepositoryRecord
-from node.access.ssh_keys import Key, public_key
 from node.access.state import AccessState
 from node.github.values import Json, timestamp
 from node.protocol.model.ids import number_of

@@ -24,9 +24,9 @@ from api.github.settings.people import People
 from api.github.settings.reviews import Reviews
 from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
-from node.access.protect import Rule
+from node.access.protection.protect import Rule
+from node.access.protection.rule_patches import adds_approvals
 from node.access.records import EVERY_WRITER, Protection
-from node.access.rule_patches import adds_approvals
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.github.values import Json, escaped

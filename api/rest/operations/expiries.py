@@ -5,7 +5,7 @@ from fastapi import APIRouter, Depends, Response
 
 from api.rest.answers import answer
 from api.rest.parameters import only
-from node.access.expiry import renewal
+from node.access.credentials.expiry import renewal
 from node.answers.expiries import ExpiringCredential, ExpiringCredentials
 from node.facade import Service
 from node.service.access.expiries import Expiring

@@ -7,9 +7,9 @@ from api.web import forms, page_request, paging
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
 from node.access.edit import HookAbsent
-from node.access.hook_events import EVENTS, PUSH
-from node.access.hooks import Format, hook_name
-from node.access.protect import full_pattern
+from node.access.hooks.hook_events import EVENTS, PUSH
+from node.access.hooks.hooks import Format, hook_name
+from node.access.protection.protect import full_pattern
 from node.access.rules import Ruling
 from node.ports.errors import AccessRefused, RepositoryAbsent
 

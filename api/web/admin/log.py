@@ -14,7 +14,7 @@ from urllib.parse import urlencode
 
 from api.access_log import visible_changes
 from api.web.page_request import PAGE_ROWS, Page, PageRequest
-from node.access.hooks import Hook, short_name
+from node.access.hooks.hooks import Hook, short_name
 from node.access.log import RecordChange, Selection, concerns, hooked_by
 from node.access.records import ACCESS_REPOSITORY, for_logs
 from node.common.period import Period

@@ -15,7 +15,7 @@ from api.web import account, forms, paging, roles, rules
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
-from node.access import links
+from node.access.credentials import links
 from node.access.records import Group, Record, Removed, User
 from node.access.rules import Right
 from node.access.terms import Term

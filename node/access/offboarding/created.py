@@ -10,17 +10,17 @@ from datetime import datetime
 from itertools import islice
 from shlex import quote
 
-from node.access import hook_rights
-from node.access.hooks import OPERATOR, Hook, short_name
-from node.access.makers import Made, handed_over
+from node.access.credentials.makers import Made, handed_over
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import OPERATOR, Hook, short_name
 from node.access.offboarding.credentials import Creations, Held, TrashSearch
 from node.access.offboarding.effects import Effect, Patch
 from node.access.records import Job
 from node.access.rules import RIGHTS, Right, allowed_by, rights
-from node.access.ssh_keys import Key
 from node.access.state import AccessState
 from node.access.terms import maker_of
-from node.access.tokens import Token
 from node.answers.offboarding import Kind
 from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId

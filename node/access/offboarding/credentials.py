@@ -6,8 +6,8 @@ from heapq import merge
 from itertools import groupby
 from typing import NamedTuple
 
+from node.access.credentials.makers import Made, making_label
 from node.access.entries import inline
-from node.access.makers import Made, making_label
 from node.access.offboarding.effects import Patch
 from node.access.records import Record, RepositoryRecord, keys_of, tokens_of
 from node.access.state import AccessState

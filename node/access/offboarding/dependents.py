@@ -4,10 +4,11 @@ from collections.abc import Iterator, Sequence
 from datetime import datetime
 from itertools import chain, islice
 
-from node.access import hook_rights, parts
+from node.access import parts
 from node.access.changes import SettingChange
 from node.access.edit import Changed
-from node.access.hooks import short_name
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import short_name
 from node.access.offboarding.bucket import bucket_effects, scheduled_by
 from node.access.offboarding.created import weakened
 from node.access.offboarding.survey import Survey

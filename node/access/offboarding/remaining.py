@@ -8,7 +8,7 @@ left.
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 
-from node.access.protect import lists_client
+from node.access.protection.protect import lists_client
 from node.access.records import ROLES
 from node.access.rules import Right, Who, right_to_record
 from node.access.state import AccessState

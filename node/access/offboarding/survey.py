@@ -15,12 +15,14 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from node.access import hook_rights, parts
+from node.access import parts
+from node.access.hooks import hook_rights
 from node.access.offboarding.created import Created, weakened
 from node.access.offboarding.credentials import Creations, Found, TrashSearch, no_trash
 from node.access.offboarding.effects import Effect
 from node.access.offboarding.remaining import Remaining
-from node.access.protect import ALWAYS
+from node.access.protection.protect import ALWAYS
+from node.access.protection.ref_patterns import lookup
 from node.access.records import (
     NAME_LISTS,
     ROLES,
@@ -34,7 +36,6 @@ from node.access.records import (
     tag_of,
     tokens_of,
 )
-from node.access.ref_patterns import lookup
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.access.terms import Term

@@ -3,7 +3,7 @@ A hook must never pass to a repository that only shares a name."""
 
 from collections.abc import Callable, Collection, Mapping
 
-from node.access.hooks import OPERATOR, PREFIX
+from node.access.hooks.hooks import OPERATOR, PREFIX
 from node.answers.records import ShownDeletion, ShownRecord
 
 

@@ -9,10 +9,10 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, cast
 
+from node.access.credentials.links import issuer_of
 from node.access.former_names import ROLE_FIELDS, with_names
-from node.access.hook_events import REQUEST_EVENTS
-from node.access.hooks import PREFIX, patterns_of
-from node.access.links import issuer_of
+from node.access.hooks.hook_events import REQUEST_EVENTS
+from node.access.hooks.hooks import PREFIX, patterns_of
 from node.access.records import CREDENTIAL_PREFIX, NAME_LISTS, ROLES, Protection
 from node.answers.records import ShownRecord
 from node.client.records import renames_in

@@ -4,7 +4,7 @@ records afterwards, and names the relations between repositories, which are neve
 from collections.abc import Collection, Iterator, Mapping
 from typing import Any, cast
 
-from node.access.hooks import PREFIX, patterns_of, short_name
+from node.access.hooks.hooks import PREFIX, patterns_of, short_name
 from node.answers.records import ShownRecord, ShownRule
 from node.backup.folder.backup_set import Backup
 from node.backup.restore.hooks import has_ended

@@ -3,7 +3,7 @@ have been renamed after the backup, or before it without all of its repositories
 
 from collections.abc import Callable, Iterable, Mapping
 
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.answers.records import ShownRecord
 from node.client.records import renames_in
 from node.protocol.model.ids import RepoId

@@ -27,8 +27,8 @@ from collections.abc import Set as AbstractSet
 from copy import deepcopy
 from functools import cached_property, partial
 
-from node.access import operators
-from node.access.hooks import PREFIX
+from node.access.credentials import operators
+from node.access.hooks.hooks import PREFIX
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.answers.access import WhoAmI
 from node.answers.records import ShownRecord

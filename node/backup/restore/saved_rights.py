@@ -5,9 +5,9 @@ import json
 from collections.abc import Mapping
 from typing import TypeVar, cast
 
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.log import by_part
 from node.access.records import ACCESS_REPOSITORY, name_of
-from node.access.ssh_keys import fingerprint_of_line
 from node.answers.records import ShownRecord
 from node.backup.folder.backup_set import Backup, BackupSet
 from node.backup.folder.objects import objects_of

@@ -3,7 +3,7 @@
 from collections import deque
 
 from node.access.basis import with_bases
-from node.access.hooks import PREFIX
+from node.access.hooks.hooks import PREFIX
 from node.access.removals import Removal, Review, removed_by_all
 from node.answers.access import WhoAmI
 from node.backup.folder.backup_set import Backup

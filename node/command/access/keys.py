@@ -10,8 +10,8 @@ from typing import Annotated
 
 import typer
 
-from node.access.protect import full_pattern
-from node.access.ssh_keys import fingerprint_of_line, public_key
+from node.access.credentials.ssh_keys import fingerprint_of_line, public_key
+from node.access.protection.protect import full_pattern
 from node.answers.nodes import Pulse, TimeBounds
 from node.answers.records import ShownKey, ShownRecord
 from node.client.errors import CommandError, Exit

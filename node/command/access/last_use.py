@@ -4,7 +4,7 @@ from collections.abc import Collection
 from datetime import date
 from typing import TypedDict
 
-from node.access.last_use import LastUse
+from node.access.credentials.last_use import LastUse
 from node.answers.access import LastUsePage
 from node.answers.common import Day
 from node.client.errors import CommandError, Exit

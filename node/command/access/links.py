@@ -1,12 +1,12 @@
 """``gitquorum user link | unlink``: manages the company logins of an account
-(``node/access/links.py``)."""
+(``node/access/credentials/links.py``)."""
 
 from collections.abc import Callable
 from typing import Annotated
 
 import typer
 
-from node.access import links
+from node.access.credentials import links
 from node.access.removals import removed_by
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit

@@ -10,13 +10,13 @@ from typing import Annotated
 
 import typer
 
-from node.access.protect import ALWAYS, full_pattern
+from node.access.protection.protect import ALWAYS, full_pattern
+from node.access.protection.ref_patterns import lookup, overlap
+from node.access.protection.reporters import why_unknown
+from node.access.protection.rule_patches import adds_approvals, completed
+from node.access.protection.short_names import branches_hidden_by
 from node.access.records import CREDENTIAL_PREFIX, EVERY_WRITER
-from node.access.ref_patterns import lookup, overlap
 from node.access.removals import added_to, removed_by
-from node.access.reporters import why_unknown
-from node.access.rule_patches import adds_approvals, completed
-from node.access.short_names import branches_hidden_by
 from node.answers.access import ProtectionRule, ProtectionRules
 from node.answers.records import ShownRecord, ShownRule
 from node.answers.repositories import Repository

@@ -5,7 +5,7 @@ The caller's own credentials are revoked last, because the command uses one of t
 
 from collections.abc import Mapping
 
-from node.access import links
+from node.access.credentials import links
 from node.access.offboarding.effects import revocation_costs
 from node.answers.access import WhoAmI
 from node.answers.offboarding import TrashRevocations

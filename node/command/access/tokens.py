@@ -15,7 +15,7 @@ from typing import Annotated, Literal
 import typer
 
 from node.access.basis import basis_of
-from node.access.protect import full_pattern
+from node.access.protection.protect import full_pattern
 from node.answers.access import TokenMade, WhoAmI
 from node.answers.records import ShownToken
 from node.client import token_warning

@@ -7,7 +7,7 @@ from itertools import groupby, islice
 from typing import Any
 
 from node.access.entries import decode_value, entry_of
-from node.access.hooks import OPERATOR, Hook
+from node.access.hooks.hooks import OPERATOR, Hook
 from node.access.log import RecordChange
 from node.access.records import (
     Group,

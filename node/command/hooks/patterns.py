@@ -4,8 +4,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 
-from node.access.hooks import ALL
-from node.access.ref_patterns import unmatched
+from node.access.hooks.hooks import ALL
+from node.access.protection.ref_patterns import unmatched
 from node.answers.repositories import RefPage
 from node.client.errors import CommandError
 from node.client.repositories import each_listed, path_of, repository_name

@@ -14,9 +14,9 @@ from urllib.parse import urlencode
 import typer
 from rich.console import Group
 
-from node.access.hooks import OVERWRITES_MAX
-from node.access.mirrors import TOKEN_BYTES_MAX, check_address
-from node.access.protect import full_pattern
+from node.access.hooks.hooks import OVERWRITES_MAX
+from node.access.hooks.mirrors import TOKEN_BYTES_MAX, check_address
+from node.access.protection.protect import full_pattern
 from node.access.records import RecordRefused
 from node.answers.access import AccessChanged
 from node.answers.mirrors import MirrorList, MirrorMade, MirrorShown

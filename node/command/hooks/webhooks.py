@@ -6,9 +6,9 @@ from urllib.parse import urlencode
 
 import typer
 
-from node.access.hook_events import EVENTS, PUSH
-from node.access.hooks import hook_name
-from node.access.protect import full_pattern
+from node.access.hooks.hook_events import EVENTS, PUSH
+from node.access.hooks.hooks import hook_name
+from node.access.protection.protect import full_pattern
 from node.answers.access import AccessChanged
 from node.answers.hooks import HookList, HookMade, HookShown, HookTested
 from node.checks.webhooks import covered

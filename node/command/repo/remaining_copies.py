@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from typing import Literal
 
-from node.access.hooks import NAME, OWNER
+from node.access.hooks.hooks import NAME, OWNER
 from node.answers.nodes import Health
 from node.client.errors import CommandError
 from node.client.repositories import path_of, repository_name

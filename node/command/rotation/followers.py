@@ -6,7 +6,7 @@ from datetime import datetime
 from pathlib import Path
 from typing import Any, Literal
 
-from node.access.hooks import ALL, Hook, hook_name
+from node.access.hooks.hooks import ALL, Hook, hook_name
 from node.answers.hooks import HookShown
 from node.client.errors import CommandError
 from node.client.records import records

@@ -5,9 +5,9 @@ from collections.abc import Iterator, Mapping
 from typing import Any, cast
 
 from node.access.changes import SettingChange
-from node.access.hooks import RETRY_PREFIX
+from node.access.credentials.ssh_keys import fingerprint_of_line
+from node.access.hooks.hooks import RETRY_PREFIX
 from node.access.records import NAME_LISTS
-from node.access.ssh_keys import fingerprint_of_line
 from node.answers import access as answers
 from node.answers.records import ShownKey, ShownToken
 from node.common.text.printable import printable

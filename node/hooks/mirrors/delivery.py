@@ -19,12 +19,12 @@ from functools import partial
 
 from msgspec import json, structs
 
-from node.access import hook_rights
-from node.access.hooks import Hook, short_name
-from node.access.mirrors import arming, url_for
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import Hook, short_name
+from node.access.hooks.mirrors import arming, url_for
+from node.access.protection.short_names import branches_hidden_by
+from node.access.protection.shown_refs import ShownRefs
 from node.access.rules import Ruling
-from node.access.short_names import branches_hidden_by
-from node.access.shown_refs import ShownRefs
 from node.catalog.restoration import awaits_takeover, held_back
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all, offloaded

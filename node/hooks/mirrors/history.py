@@ -7,8 +7,8 @@ here since it was last known to be equal at the target. Any other value there is
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import dataclass, field
 
-from node.access.hooks import Hook
-from node.access.ref_patterns import lookup
+from node.access.hooks.hooks import Hook
+from node.access.protection.ref_patterns import lookup
 from node.catalog.repositories import Event
 from node.hooks.events import EventHistory
 from node.protocol.messages import MirrorProgress

@@ -4,7 +4,7 @@ This module does no I/O, and callers pass in the time."""
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.records import encode
 from node.hooks.backlog import Backlog
 from node.protocol.messages import MirrorReport

@@ -15,7 +15,7 @@ import aiohttp
 import msgspec
 from yarl import URL
 
-from node.access.hooks import split_url
+from node.access.hooks.hooks import split_url
 from node.common.tasks import offloaded
 from node.hooks.mirrors.advertisement import Advertisement
 from node.hooks.mirrors.lfs_batch import MALFORMED, Action, Batch, Error, object_of

@@ -13,8 +13,8 @@ from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from node.access.protection.ref_patterns import lookup
 from node.access.records import ROLES, RULES_MAX
-from node.access.ref_patterns import lookup
 from node.answers.access import ProtectionRules
 from node.answers.records import ShownRecord
 from node.client.errors import CommandError, Exit

@@ -1,11 +1,11 @@
-"""Translates the source's patterns of refs into this cluster's (``access/ref_patterns.py``)."""
+"""Translates the source's patterns of refs into this cluster's (``access/protection/ref_patterns.py``)."""
 
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import product
 
-from node.access.ref_patterns import check_pattern, lookup
+from node.access.protection.ref_patterns import check_pattern, lookup
 from node.protocol.model.names import NameRefused
 
 BRANCHES = "refs/heads/"

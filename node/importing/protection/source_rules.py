@@ -5,7 +5,7 @@ from dataclasses import dataclass, field, replace
 
 import msgspec
 
-from node.access.protect import ALWAYS
+from node.access.protection.protect import ALWAYS
 from node.access.records import Protection
 from node.importing.protection.globs import BRANCHES, Glob
 from node.importing.protection.rule import UNRESTRICTED, Allowed, Rule

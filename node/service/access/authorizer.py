@@ -29,9 +29,11 @@ from urllib.parse import quote, unquote
 
 import structlog
 
-from node.access import logins, operators, rules, sessions
-from node.access import tickets as lfs_tickets
-from node.access.expiry import announced_end
+from node.access import rules
+from node.access.credentials import logins, operators, sessions
+from node.access.credentials import tickets as lfs_tickets
+from node.access.credentials.expiry import announced_end
+from node.access.credentials.signed import Form
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import (
     CLUSTER,
@@ -43,7 +45,6 @@ from node.access.rules import (
     Target,
     Who,
 )
-from node.access.signed import Form
 from node.access.state import AccessState
 from node.catalog.repositories import (
     CLUSTER_PREFIX,
@@ -218,7 +219,7 @@ class Access:
         return Credential.of(secret)
 
     def ticket(self, credential: Credential, repository: RepoId, right: Right) -> str:
-        """Issues a Git LFS ticket, which may be empty. See ``access/tickets.py``.
+        """Issues a Git LFS ticket, which may be empty. See ``access/credentials/tickets.py``.
         Raises ``AccessRefused``."""
         if (
             credential.only or not credential.key

@@ -14,9 +14,9 @@ from typing import Any
 import aiohttp
 import msgspec
 
-from node.access import logins
-from node.access.hooks import split_url
-from node.access.links import GUID
+from node.access.credentials import logins
+from node.access.credentials.links import GUID
+from node.access.hooks.hooks import split_url
 from node.config import Issuer
 from node.protocol.model.times import Now
 from node.service.access.issuer_http import BadAnswer, decoded, read

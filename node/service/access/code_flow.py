@@ -33,7 +33,7 @@ import jwt
 import structlog
 from oauthlib.oauth2 import WebApplicationClient
 
-from node.access import logins
+from node.access.credentials import logins
 from node.access.rules import Login
 from node.config import Issuer, is_protected
 from node.protocol.model.times import Now

@@ -6,8 +6,14 @@ from contextlib import suppress
 from dataclasses import dataclass
 from datetime import date, timedelta
 
-from node.access.expiry import WARNING_DAYS, by_end, expires_soon, is_replaced, last_admin_token
-from node.access.last_use import credential_of
+from node.access.credentials.expiry import (
+    WARNING_DAYS,
+    by_end,
+    expires_soon,
+    is_replaced,
+    last_admin_token,
+)
+from node.access.credentials.last_use import credential_of
 from node.access.rules import Who, identify
 from node.catalog.repository_edits import DAY_MS
 from node.ports.errors import NodeError

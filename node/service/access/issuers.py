@@ -1,4 +1,4 @@
-"""Verifies company and CI logins (``access/logins.py``), and loads their issuers' signing keys.
+"""Verifies company and CI logins (``access/credentials/logins.py``), and loads their issuers' signing keys.
 
 The node contacts only the issuer URLs in ``node.toml``, and the URLs that those issuers publish. If
 it lacks the keys, it reports that it cannot verify the login instead of refusing it, because git
@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import structlog
 
-from node.access import logins
+from node.access.credentials import logins
 from node.access.rules import Credential
 from node.common.tasks import Tasks
 from node.config import Issuer

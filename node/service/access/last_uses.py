@@ -15,9 +15,16 @@ from typing import TypeVar
 
 import structlog
 
-from node.access.last_use import KEPT_DAYS, LastUse, combined, dated, identity_in, identity_of
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
+from node.access.credentials.last_use import (
+    KEPT_DAYS,
+    LastUse,
+    combined,
+    dated,
+    identity_in,
+    identity_of,
+)
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.catalog.repository_edits import DAY_MS
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.peers.peers import Peers

@@ -4,7 +4,7 @@ This is all that a request does to record a use."""
 import asyncio
 from datetime import date
 
-from node.access.last_use import dated
+from node.access.credentials.last_use import dated
 from node.common.bounded_dict import BoundedDict
 
 NOTED_MAX = 20_000

@@ -9,7 +9,7 @@ import structlog
 from msgspec.structs import replace
 
 from node.access.basis import BasisChanged
-from node.access.hooks import OPERATOR
+from node.access.hooks.hooks import OPERATOR
 from node.access.records import RecordRefused
 from node.answers.backups import BucketLocation, ScheduledBackup
 from node.catalog.backup_schedules import (

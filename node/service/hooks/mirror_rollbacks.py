@@ -2,7 +2,7 @@
 
 That is the case after an operator has accepted a loss, and after all nodes were put back from a
 cold copy. A node that knows of either notes it in its data directory, and sends nothing until it
-has begun a new generation of mirrors (``node/access/mirrors.py``).
+has begun a new generation of mirrors (``node/access/hooks/mirrors.py``).
 
 If only this node runs on a copy, the cluster has lost nothing. Then the node has rejoined, or a
 peer is still the process that it knew before.
@@ -15,7 +15,7 @@ from dataclasses import replace
 
 import structlog
 
-from node.access.mirrors import GENERATION, generation_of, has_mirrors
+from node.access.hooks.mirrors import GENERATION, generation_of, has_mirrors
 from node.access.records import SYSTEM
 from node.access.state import AccessState
 from node.catalog.repositories import cluster_tag

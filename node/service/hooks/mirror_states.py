@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Literal
 
-from node.access import hook_rights
-from node.access.hooks import Hook, patterns_of, short_name
+from node.access.hooks import hook_rights
+from node.access.hooks.hooks import Hook, patterns_of, short_name
 from node.access.rules import Ruling
 from node.access.state import AccessState
 from node.hooks.backlog import id_of

@@ -8,9 +8,9 @@ from itertools import islice
 
 from msgspec.structs import replace
 
-from node.access.hook_rights import Named
-from node.access.hooks import OVERWRITES_MAX, RETRY_PREFIX, Hook, check_pattern
-from node.access.mirrors import check_address, check_token, check_url, url_for
+from node.access.hooks.hook_rights import Named
+from node.access.hooks.hooks import OVERWRITES_MAX, RETRY_PREFIX, Hook, check_pattern
+from node.access.hooks.mirrors import check_address, check_token, check_url, url_for
 from node.access.records import SYSTEM, RecordRefused
 from node.access.rules import SELF, Credential, Right
 from node.access.terms import Term

@@ -11,7 +11,7 @@ from itertools import count, islice
 
 import structlog
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.state import AccessState
 from node.access.terms import Term

@@ -11,11 +11,11 @@ from itertools import islice
 
 import msgspec
 
-from node.access import hook_listing
 from node.access.edit import Changed, HookAbsent, new_hook
-from node.access.hook_events import EVENTS, PUSH, fields_for
-from node.access.hook_rights import Named, administers, of_pattern
-from node.access.hooks import (
+from node.access.hooks import hook_listing
+from node.access.hooks.hook_events import EVENTS, PUSH, fields_for
+from node.access.hooks.hook_rights import Named, administers, of_pattern
+from node.access.hooks.hooks import (
     HOOKS_MAX,
     IMPORTED_MAX,
     OPERATOR,

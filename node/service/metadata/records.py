@@ -5,7 +5,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from node.access.reporters import ReportedRights
+from node.access.protection.reporters import ReportedRights
 from node.protocol.model.ids import Digest
 
 State = Literal["error", "failure", "pending", "success"]

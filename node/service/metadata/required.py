@@ -8,9 +8,15 @@ are stored only at home, so an outpost reads them there.
 from collections.abc import Callable, Mapping, Sequence
 from functools import cache, partial
 
-from node.access.protect import RequiredStatus
+from node.access.protection.protect import RequiredStatus
+from node.access.protection.reporters import (
+    Listed,
+    ReportedRights,
+    depends_on_rights,
+    is_listed,
+    rights_now,
+)
 from node.access.records import EVERY_WRITER
-from node.access.reporters import Listed, ReportedRights, depends_on_rights, is_listed, rights_now
 from node.access.rules import Credential, Right
 from node.access.state import AccessState
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent

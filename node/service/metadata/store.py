@@ -17,7 +17,7 @@ from functools import partial
 from itertools import takewhile
 from typing import Any, NamedTuple
 
-from node.access.reporters import limited_contexts
+from node.access.protection.reporters import limited_contexts
 from node.access.rules import Credential, Right, Who
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.membership.upgrade import UpgradeRefused

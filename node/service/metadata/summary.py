@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import NamedTuple
 
-from node.access.reporters import limited_contexts
+from node.access.protection.reporters import limited_contexts
 from node.protocol.model.ids import RepoId
 from node.service.access.authorizer import Access
 from node.service.metadata.records import State, Status

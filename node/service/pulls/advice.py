@@ -3,7 +3,7 @@ and the caller checks rights."""
 
 from collections.abc import Sequence
 
-from node.access.protect import Rule, covering, lists_client
+from node.access.protection.protect import Rule, covering, lists_client
 from node.access.rules import Who, right_of
 from node.ports.journal import Journal
 from node.protocol.features import Feature

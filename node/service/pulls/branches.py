@@ -1,6 +1,6 @@
 """Deletes the branch of a request that is merged or closed. That is an ordinary push."""
 
-from node.access.protect import refused
+from node.access.protection.protect import refused
 from node.access.rules import Right, Who
 from node.ports.errors import EditRefused
 from node.ports.objects import EMPTY_PACK

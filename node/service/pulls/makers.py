@@ -10,10 +10,10 @@ from contextlib import aclosing
 from typing import NamedTuple
 
 from node.access.actors import Actor
-from node.access.hooks import OPERATOR
-from node.access.makers import Made, makers_of
+from node.access.credentials.makers import Made, makers_of
+from node.access.credentials.succession import held
+from node.access.hooks.hooks import OPERATOR
 from node.access.records import keys_of, tag_of, tokens_of
-from node.access.succession import held
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped
 from node.protocol.model.ids import RefName, RepoId

@@ -10,7 +10,7 @@ from typing import Literal, NamedTuple
 from msgspec.structs import replace
 
 from node.access.actors import Actor
-from node.access.protect import RequiredStatus, Rule, covering, lists_client, required_by
+from node.access.protection.protect import RequiredStatus, Rule, covering, lists_client, required_by
 from node.access.rules import Right, Who, right_of
 from node.ports.errors import EditRefused, HistorySkipped
 from node.protocol.model.ids import ZERO_OID, Oid, RefName

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 
-from node.access.protect import ReviewedMerge
+from node.access.protection.protect import ReviewedMerge
 from node.ports.errors import NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.objects import Quarantine
 from node.protocol.model.ids import Oid, RepoId

@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from node.access.protection.ref_patterns import lookup
 from node.access.records import (
     ACCESS_REPOSITORY,
     RecordRefused,
@@ -26,7 +27,6 @@ from node.access.records import (
     protect_of,
     tag_of,
 )
-from node.access.ref_patterns import lookup
 from node.catalog.repositories import ENTRY_PREFIX, decode_entry, entry_tag, key_of
 from node.common.period import ALWAYS, Period, with_neighbors
 from node.ports.errors import HistorySkipped, RepositoryAbsent

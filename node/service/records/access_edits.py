@@ -17,6 +17,9 @@ import structlog
 
 from node.access.basis import present_basis, require_basis
 from node.access.changes import SettingChange, changes_of
+from node.access.credentials.new_tokens import PURGED_MAX, new_token, with_tokens
+from node.access.credentials.new_tokens import TokenRequest as TokenRequest
+from node.access.credentials.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.access.edit import (
     Changed,
     KeyTaken,
@@ -31,9 +34,7 @@ from node.access.edit import (
     stamped,
     storable,
 )
-from node.access.hooks import Deleted, Hook
-from node.access.new_tokens import PURGED_MAX, new_token, with_tokens
-from node.access.new_tokens import TokenRequest as TokenRequest
+from node.access.hooks.hooks import Deleted, Hook
 from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
@@ -48,7 +49,6 @@ from node.access.records import (
 )
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.state import AccessState
-from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.catalog import hook_edits, restoration, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner

@@ -1,6 +1,6 @@
 """Removes job tokens long after they have expired. One responsive node does this.
 
-A new token removes its holder's expired ones (``access/new_tokens.py``), so this finds only what a
+A new token removes its holder's expired ones (``access/credentials/new_tokens.py``), so this finds only what a
 holder's last jobs have left. Tokens with a lifetime in days stay, so that people can rotate them.
 """
 
@@ -12,7 +12,7 @@ from itertools import islice
 import structlog
 
 from node.access import parts
-from node.access.new_tokens import PURGED_MAX
+from node.access.credentials.new_tokens import PURGED_MAX
 from node.access.records import SYSTEM, tokens_of, with_fields
 from node.access.state import AccessState
 from node.access.terms import Term

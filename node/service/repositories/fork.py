@@ -17,7 +17,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass, replace
 from typing import Any
 
-from node.access.protect import of_owner
+from node.access.protection.protect import of_owner
 from node.access.records import SYSTEM
 from node.access.rules import Credential, Right, Who, client_of
 from node.catalog.repositories import Resolved

@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 
 from node.access.changes import SettingChange
-from node.access.protect import of_owner
+from node.access.protection.protect import of_owner
 from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.access.rules import (
     CLUSTER,

@@ -14,7 +14,7 @@ from urllib.parse import unquote, urlsplit
 
 import structlog
 
-from node.access import links, logins
+from node.access.credentials import links, logins
 from node.access.edit import edited
 from node.access.records import RESERVED, Group
 from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, Ruling, link_of

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple, Protocol
 
-from node.access.protect import (
+from node.access.protection.protect import (
     Inherited,
     RequiredStatus,
     ReviewedMerge,

@@ -9,7 +9,7 @@ a node's key even in an open cluster, where everybody has an operator's rights.
 
 from collections.abc import Sequence
 
-from node.access.protect import is_being_restored
+from node.access.protection.protect import is_being_restored
 from node.ports.journal import Journal
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import ZERO_OID

@@ -12,7 +12,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import PrivateFormat
 
-from node.access.ssh_keys import fingerprint_of_line
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.client.errors import Exit
 from node.crypto.host_keys import new_pair, read_host_keys
 from node.storage.files import write_private_text

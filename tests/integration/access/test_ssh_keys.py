@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
+from node.access.credentials.ssh_keys import fingerprint_of_line, public_key
 from node.access.edit import KeyTaken, edited, stamped
 from node.access.records import RecordRefused, keys_of
 from node.access.rules import Credential, Right, Ruling, decide
-from node.access.ssh_keys import fingerprint_of_line, public_key
 from node.crypto.host_keys import new_pair
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.ids import RepoId

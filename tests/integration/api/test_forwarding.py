@@ -16,7 +16,7 @@ from yarl import URL
 from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
 from api.lfs.call import MEDIA_TYPE
-from node.access import operators
+from node.access.credentials import operators
 from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.protocol.messages import History
 from node.service import routing

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from node.access.tokens import sha256_of
+from node.access.credentials.tokens import sha256_of
 from node.client.errors import CommandError
 from node.client.records import records
 from node.client.restoration import record_takeover

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from node.__main__ import main
-from node.access.operators import credential
+from node.access.credentials.operators import credential
 from node.client import rest
 from node.client.errors import CommandError, Exit
 from node.client.git import settings_environment

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from node.access import operators
+from node.access.credentials import operators
 from node.client.rest import NodeAnswer, get, silence
 from node.command.cluster import status
 from node.command.doctor import network

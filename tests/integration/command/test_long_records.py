@@ -6,7 +6,7 @@ import re
 
 import pytest
 
-from node.access.tokens import sha256_of
+from node.access.credentials.tokens import sha256_of
 from node.backup.restore import rights
 from node.client import records
 from node.client.repositories import next_page

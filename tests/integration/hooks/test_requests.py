@@ -8,7 +8,7 @@ import pytest
 from githubkit.webhooks import parse
 from structlog.testing import capture_logs
 
-from node.access.hook_events import EVENTS, REQUEST_EVENTS
+from node.access.hooks.hook_events import EVENTS, REQUEST_EVENTS
 from node.hooks import outboxes
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST

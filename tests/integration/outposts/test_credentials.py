@@ -9,8 +9,8 @@ from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
 from node.access import parts
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.rules import Credential, Login
-from node.access.ssh_keys import fingerprint_of_line
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature

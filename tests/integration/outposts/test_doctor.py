@@ -7,7 +7,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from node.access import operators
+from node.access.credentials import operators
 from node.checks.outposts import of_outpost
 from node.client.rest import acting_with
 from node.command.cluster.status import node_status

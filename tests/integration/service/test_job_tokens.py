@@ -5,8 +5,8 @@ import json
 
 import pytest
 
-from node.access.expiry import warning
-from node.access.protect import refused
+from node.access.credentials.expiry import warning
+from node.access.protection.protect import refused
 from node.access.records import RecordRefused, encode
 from node.access.rules import Credential, Right, Ruling, identify
 from node.protocol.model.change import RefUpdate

@@ -5,8 +5,8 @@ import json
 
 import pytest
 
+from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.rules import Credential, Right
-from node.access.ssh_keys import fingerprint_of_line
 from node.ports.errors import StorageError
 from node.ports.uses import Coverage
 from node.storage.uses import FILE, SqliteUses

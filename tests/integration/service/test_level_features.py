@@ -3,7 +3,7 @@ them to peers."""
 
 import pytest
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.records import check_level, name_of, tag_of
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.features import Feature

@@ -9,7 +9,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from node.access.reporters import ReportedRights
+from node.access.protection.reporters import ReportedRights
 from node.ports.errors import EditRefused
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.object_format import ObjectFormat

@@ -5,7 +5,7 @@ import json
 
 import pytest
 
-from node.access.protect import refused
+from node.access.protection.protect import refused
 from node.access.records import RecordRefused, check_level, decode, encode, tag_of
 from node.access.rules import Credential, Ruling, identify
 from node.ports.errors import AccessRefused

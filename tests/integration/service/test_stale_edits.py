@@ -7,10 +7,10 @@ import re
 
 import pytest
 
-from node.access.links import further_label
+from node.access.credentials.links import further_label
+from node.access.credentials.tokens import sha256_of
 from node.access.records import RecordRefused
 from node.access.rules import Credential
-from node.access.tokens import sha256_of
 from node.config import Issuer
 from node.ports.errors import AccessRefused
 from node.protocol.model.names import RepositoryName

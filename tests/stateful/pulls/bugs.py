@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from api.web.pull_commits import WorkerCommits
-from node.access import protect
-from node.access.shown_refs import ShownRefs
+from node.access.protection import protect
+from node.access.protection.shown_refs import ShownRefs
 from node.pulls import people, requirements
 from node.service.pulls import merging, pushers, reads, requests, reviews, writes
 from node.service.pulls.makers import CredentialMakers

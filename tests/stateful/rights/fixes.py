@@ -2,9 +2,11 @@
 ``Mutation.scenario`` is the rule that does."""
 
 from api.rest import access as access_routes
-from node.access import hook_listing, log, protect
+from node.access import log
+from node.access.hooks import hook_listing
 from node.access.offboarding.survey import Survey
-from node.access.reporters import Listed, is_listed
+from node.access.protection import protect
+from node.access.protection.reporters import Listed, is_listed
 from node.access.state import AccessState
 from node.backup.restore.owners import Owners
 from node.backup.restore.rights import Rights

@@ -3,8 +3,8 @@
 
 import time
 
+from node.access.credentials.tokens import sha256_of
 from node.access.parts import INLINE_MAX
-from node.access.tokens import sha256_of
 from tests.stateful.rules import rule
 
 

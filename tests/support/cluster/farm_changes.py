@@ -20,9 +20,9 @@ from pathlib import Path
 import msgspec
 from msgspec import structs
 
-from node.access.new_tokens import TokenRequest, new_token
+from node.access.credentials.new_tokens import TokenRequest, new_token
+from node.access.protection.reporters import ReportedRights
 from node.access.records import ACCESS_REPOSITORY, SYSTEM, RepositoryRecord, encode, tag_of
-from node.access.reporters import ReportedRights
 from node.catalog.repositories import decode_entry, entry_tag
 from node.client.disk_lists import ReadBlobs
 from node.command.drill.push import commit

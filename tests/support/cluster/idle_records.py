@@ -16,8 +16,8 @@ from hashlib import file_digest, sha1
 from itertools import islice
 from pathlib import Path
 
+from node.access.credentials.tokens import sha256_of
 from node.access.records import ACCESS_REPOSITORY, tag_of
-from node.access.tokens import sha256_of
 from node.config import Config
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.model.change import (

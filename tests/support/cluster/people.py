@@ -11,8 +11,8 @@ from urllib.parse import urlencode
 
 import msgspec
 
+from node.access.credentials.tokens import Token, new_secret, sha256_of
 from node.access.records import User
-from node.access.tokens import Token, new_secret, sha256_of
 from node.client.rest import request
 from tests.support.cluster.harness import Ran, git
 from tests.support.cluster.lab import Lab

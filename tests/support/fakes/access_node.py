@@ -13,11 +13,11 @@ from urllib.parse import parse_qs, urlsplit
 
 import msgspec
 
+from node.access.credentials.tokens import Token, added, sha256_of
 from node.access.edit import edited
 from node.access.records import RecordRefused, encode, tag_of, tokens_of
 from node.access.roles import roles_of
 from node.access.state import AccessState
-from node.access.tokens import Token, added, sha256_of
 from node.protocol.model.ids import RepoId
 from node.protocol.model.names import NameRefused
 from tests.support.fakes.canned_server import Answer, Asked, Server

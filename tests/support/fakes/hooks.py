@@ -11,7 +11,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any, Self
 
 from node.access.edit import HookAbsent, new_hook
-from node.access.hooks import Format, Hook, hook_name
+from node.access.hooks.hooks import Format, Hook, hook_name
 from node.access.rules import Credential
 from node.access.state import AccessState
 from node.ports.hooks import Checkpoint, CursorKey, Reception

@@ -4,7 +4,7 @@ import asyncio
 from collections import Counter
 
 from node.access.edit import HookAbsent, new_hook
-from node.access.hooks import Hook, hook_name
+from node.access.hooks.hooks import Hook, hook_name
 from node.access.state import AccessState
 from node.ports.mirrors import Cause, MirrorEdges, MirrorFailed
 from node.protocol.consensus.outcome import Outcome, OutcomeKind

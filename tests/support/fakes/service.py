@@ -14,13 +14,13 @@ from typing import Any
 
 from msgspec.structs import asdict
 
+from node.access.credentials.last_use import LastUse
+from node.access.credentials.tokens import Token, sha256_of
 from node.access.edit import TokenExists, edited
-from node.access.last_use import LastUse
 from node.access.log import RecordChange
 from node.access.offboarding.effects import Effect
 from node.access.records import check_name, encode, tag_of, tokens_of
 from node.access.rules import Credential, Right, Ruling
-from node.access.tokens import Token, sha256_of
 from node.catalog.node_edits import NodeChangeRefused
 from node.config import Config, Member
 from node.membership.upgrade import MemberLevels, UpgradeState

@@ -3,7 +3,7 @@
 import asyncio
 from contextlib import contextmanager
 
-from node.access import operators
+from node.access.credentials import operators
 from node.client.rest import acting_with, request
 from tests.support.in_process.git_server import serve
 from tests.support.in_process.runtime import A

@@ -3,7 +3,7 @@ The commands connect to a ``ForwardingSite``."""
 
 from unittest.mock import patch
 
-from node.access import operators
+from node.access.credentials import operators
 from node.command.credential_store import CredentialStore
 from tests.support.in_process.terminal import Terminal
 

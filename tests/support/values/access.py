@@ -10,10 +10,10 @@ from collections.abc import Mapping
 from datetime import UTC, datetime
 from typing import Any
 
+from node.access.credentials.tokens import sha256_of
 from node.access.records import Name, tag_of
 from node.access.rules import CLUSTER, Credential, Decision, Right, Ruling, Who, decide
 from node.access.state import AccessState
-from node.access.tokens import sha256_of
 from node.ports.errors import AccessRefused
 from node.protocol.model.ids import NodeId
 from node.service.access.authorizer import EVERYBODY, Access

@@ -4,6 +4,7 @@ from typing import Any
 
 import pytest
 
+from node.access.credentials.tokens import sha256_of
 from node.access.edit import LoginTaken, edited, merged, needs_cluster_admin, stamped
 from node.access.records import (
     RECORD_BYTES_MAX,
@@ -15,7 +16,6 @@ from node.access.records import (
     encode,
     tag_of,
 )
-from node.access.tokens import sha256_of
 from node.protocol.model.names import NameRefused
 from tests.support.values.access import access, group, tokens, user
 from tests.support.values.ssh import public_line

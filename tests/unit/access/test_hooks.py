@@ -8,7 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from yarl import URL
 
-from node.access.hooks import split_url
+from node.access.hooks.hooks import split_url
 from node.access.records import RecordRefused, decode, for_logs, name_of, tag_of
 from node.protocol.model.ids import RefName
 from tests.support.values.access import access

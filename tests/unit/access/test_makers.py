@@ -4,13 +4,13 @@ import json
 
 import pytest
 
-from node.access import makers
+from node.access.credentials import makers
+from node.access.credentials.ssh_keys import fingerprint_of_line
+from node.access.credentials.tokens import Token, sha256_of
 from node.access.edit import edited, stamped
 from node.access.records import tag_of
 from node.access.rules import Credential, Login, Right, identify
-from node.access.ssh_keys import fingerprint_of_line
 from node.access.terms import maker_of
-from node.access.tokens import Token, sha256_of
 from tests.support.values.access import NOW, access, user
 from tests.support.values.ssh import public_line
 

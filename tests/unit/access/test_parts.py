@@ -10,13 +10,13 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from node.access import edit, parts
+from node.access.credentials.new_tokens import PURGED_MAX, with_tokens
+from node.access.credentials.tokens import sha256_of
 from node.access.edit import edited, needs_cluster_admin, storable
 from node.access.entries import PART_PREFIX, Entries, entry_tag
-from node.access.new_tokens import PURGED_MAX, with_tokens
 from node.access.records import RecordRefused, as_json, check_level, parts_of, tag_of
 from node.access.rules import Right, Ruling, decide
 from node.access.terms import Term
-from node.access.tokens import sha256_of
 from node.catalog.dropped_parts import dropped_by, next_removal
 from node.catalog.index import FrozenIndex, Index
 from tests.support.values.access import NOW, access, shows, user

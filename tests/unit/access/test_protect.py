@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from node.access.protect import ALWAYS, RefusedUpdates
+from node.access.protection.protect import ALWAYS, RefusedUpdates
 from node.protocol.model.ids import RefName
 from tests.support.protection import MAIN, UPDATES, judged, told
 

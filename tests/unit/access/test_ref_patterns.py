@@ -5,10 +5,10 @@ from itertools import product
 
 import pytest
 
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
+from node.access.protection.ref_patterns import check_pattern, lookup, overlap
 from node.access.records import Protection, RecordRefused, RepositoryRecord, User, check_level
-from node.access.ref_patterns import check_pattern, lookup, overlap
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 from node.protocol.model.names import NameRefused
 from tests.support.protection import told
 from tests.support.values.ssh import new_key

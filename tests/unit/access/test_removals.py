@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.access.links import further_label
+from node.access.credentials.links import further_label
 from node.access.removals import added_to, removed_by, removed_by_all
 
 CI = {"statuses": ["ci"]}

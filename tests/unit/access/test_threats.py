@@ -6,11 +6,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from node.access.credentials.tokens import Token, added, sha256_of
 from node.access.edit import edited
 from node.access.records import RecordRefused, check_name, encode, tag_of
 from node.access.rules import CLUSTER, Right, Ruling, decide, identify, right_of
 from node.access.state import AccessState
-from node.access.tokens import Token, added, sha256_of
 from node.protocol.model.ids import OwnerId, RepoId
 from tests.support.values.access import NOW, access, group, shows, tokens, user
 from tests.unit.access.worlds import ACCOUNTS, GROUPS, REPOSITORIES, World, worlds

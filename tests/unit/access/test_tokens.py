@@ -2,8 +2,8 @@
 
 from datetime import UTC, date, datetime, timedelta
 
+from node.access.credentials.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 from node.access.edit import merged
-from node.access.tokens import RANDOM_BYTES, Token, added, new_secret, sha256_of
 
 NOW = datetime(2027, 6, 1, tzinfo=UTC)
 OLD = sha256_of("old")

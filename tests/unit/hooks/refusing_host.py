@@ -9,7 +9,7 @@ from collections import Counter
 from dataclasses import dataclass
 from types import SimpleNamespace
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Backlog
 from node.hooks.mirrors.failures import Failures
 from node.hooks.mirrors.history import Span

@@ -2,7 +2,7 @@
 
 from itertools import pairwise
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.hooks.backlog import Backlog, Copy
 from node.hooks.pauses import Pauses
 from node.ports.hooks import Reception

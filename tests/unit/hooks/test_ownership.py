@@ -3,8 +3,8 @@ It stops when its creator loses access, unless another admin adopts it."""
 
 import pytest
 
-from node.access import hook_listing
 from node.access.edit import HookAbsent
+from node.access.hooks import hook_listing
 from node.access.records import RecordRefused
 from node.ports.errors import AccessRefused
 from node.service.hooks import upkeep as hook_upkeep

@@ -8,7 +8,7 @@ from msgspec import structs
 from structlog.testing import capture_logs
 
 from node.access.edit import HookAbsent, HookExists
-from node.access.hooks import HOOKS_MAX
+from node.access.hooks.hooks import HOOKS_MAX
 from node.access.records import RecordRefused, as_json
 from node.access.rules import Credential
 from node.hooks.delivery import Superseded

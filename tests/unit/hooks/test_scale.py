@@ -3,7 +3,7 @@ These tests count work, and do not measure time."""
 
 from collections import Counter
 
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.records import encode, tag_of
 from node.access.state import AccessState
 from node.hooks import backlogs, follower

@@ -4,7 +4,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 
 from broker.codec import EnvelopeRefused
-from node.access import operators
+from node.access.credentials import operators
 from node.crypto.keys import Keyring, public_text
 from node.ports.transport import TaggedMessage
 from node.protocol.messages import Ping

@@ -3,7 +3,7 @@ credential lives longer."""
 
 import pytest
 
-from node.access import operators, sessions
+from node.access.credentials import operators, sessions
 from node.access.rules import SELF, Credential, Right, Ruling
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.service.records.access_edits import TokenRequest

@@ -12,7 +12,8 @@ import jwt
 import pytest
 from structlog.testing import capture_logs
 
-from node.access import operators, parts
+from node.access import parts
+from node.access.credentials import operators
 from node.access.records import ACCESS_REPOSITORY, RecordRefused, User
 from node.access.rules import CLUSTER, Credential, Right, Ruling
 from node.config import Issuer

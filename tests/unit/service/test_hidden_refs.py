@@ -3,8 +3,8 @@ short name."""
 
 import pytest
 
+from node.access.protection.short_names import refs_hiding
 from node.access.rules import Credential
-from node.access.short_names import refs_hiding
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
 from tests.support.in_process.runtime import (

@@ -5,7 +5,7 @@ from datetime import date
 
 import pytest
 
-from node.access.last_use import KEPT_DAYS, LastUse, combined
+from node.access.credentials.last_use import KEPT_DAYS, LastUse, combined
 from node.access.rules import Credential
 from node.protocol.queries import UseReport
 from node.service.access import recent_uses

@@ -7,7 +7,7 @@ from itertools import cycle, product
 import pytest
 
 from node.access import parts
-from node.access.protect import refused
+from node.access.protection.protect import refused
 from node.access.reach import Reach
 from node.access.records import RecordRefused, Removed, check_level
 from node.access.rules import Credential, Right, decide, identify, right_of

@@ -6,12 +6,12 @@ from collections import Counter
 
 import pytest
 
+from node.access.credentials.tokens import sha256_of
 from node.access.edit import TokenExists
 from node.access.entries import PART_PREFIX
 from node.access.log import concerns
 from node.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
 from node.access.rules import Credential, Right, Ruling
-from node.access.tokens import sha256_of
 from node.command.audit.rights import Rights
 from node.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind

@@ -6,7 +6,7 @@ import tarfile
 
 import pytest
 
-from node.access.short_names import HIDING_PREFIXES
+from node.access.protection.short_names import HIDING_PREFIXES
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from tests.support.github import WEB, Api
 from tests.support.in_process import outposts

@@ -7,7 +7,7 @@ import json
 
 import pytest
 
-from node.access.protect import refused
+from node.access.protection.protect import refused
 from node.access.records import Protection, RecordRefused, check_level, decode
 from node.access.rules import identify
 from node.protocol.features import Feature

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from node.access import reporters
+from node.access.protection import reporters
 from node.access.rules import Credential
 from node.ports.errors import FetchFailed
 from node.ports.objects import EMPTY_PACK

@@ -13,7 +13,7 @@ from githubkit.webhooks import parse, verify
 from starlette.routing import compile_path
 
 from api.github.settings.routes import ROUTES
-from node.access.hooks import Hook
+from node.access.hooks.hooks import Hook
 from node.access.records import RecordRefused, check_level, decode, encode
 from node.access.rules import Credential
 from node.crypto.hook_keys import new_hook_key

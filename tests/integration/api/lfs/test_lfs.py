@@ -12,7 +12,7 @@ import pytest
 from api.app import create_app
 from api.git.smart_http import SmartHttp
 from api.lfs.app import ROUTES
-from node.access import tickets
+from node.access.credentials import tickets
 from node.access.rules import Credential
 from node.service.records.access_edits import TokenRequest
 from node.storage.lfs import outgoing

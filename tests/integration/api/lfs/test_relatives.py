@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from node.access.credentials.tokens import RANDOM_BYTES, new_secret, sha256_of
 from node.access.rules import Credential
-from node.access.tokens import RANDOM_BYTES, new_secret, sha256_of
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName

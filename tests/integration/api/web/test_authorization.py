@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from api.web import addresses
-from node.access import sessions
+from node.access.credentials import sessions
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName
 from tests.support.asgi import Answer, ask

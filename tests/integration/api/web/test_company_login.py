@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.access import sessions
+from node.access.credentials import sessions
 from node.access.records import RecordRefused
 from node.command.local.init import settings_toml
 from node.config import Issuer

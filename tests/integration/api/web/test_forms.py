@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from node.access import operators
+from node.access.credentials import operators
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.protocol.model.names import RepositoryName

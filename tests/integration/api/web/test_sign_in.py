@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from node.access import operators, sessions
+from node.access.credentials import operators, sessions
 from node.access.rules import Credential
 from node.protocol.model.times import Now
 from tests.support.asgi import ask

@@ -9,10 +9,10 @@ from typing import get_args
 import pytest
 
 from api.rest.answers import time_text
-from node.access.hooks import Deleted
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
+from node.access.hooks.hooks import Deleted
 from node.access.records import Job, Protection, Record
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 from node.access.unfinished import UnfinishedRun
 from node.answers import records
 from tests import ROOT

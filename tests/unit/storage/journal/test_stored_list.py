@@ -14,6 +14,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
+from node.access.credentials.tokens import Token
 from node.access.records import (
     ACCESS_REPOSITORY,
     KEYS_TAG,
@@ -24,7 +25,6 @@ from node.access.records import (
     tag_of,
 )
 from node.access.state import AccessState as Rights
-from node.access.tokens import Token
 from node.catalog.index import Kind
 from node.catalog.repositories import Entry, Listing, Lists, Outpost, entry_tag, key_of
 from node.peers.catalog import Catalog

@@ -12,7 +12,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from node.access.ref_patterns import check_limit
+from node.access.protection.ref_patterns import check_limit
 from node.protocol.model.names import check_digest
 
 RANDOM_BYTES = 24

@@ -11,10 +11,10 @@ work. Accounts are named as at the time, and may have been renamed since.
 
 from collections.abc import Iterable
 
-from node.access.hooks import OPERATOR
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
+from node.access.hooks.hooks import OPERATOR
 from node.access.records import Job
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 
 EARLIER_MAX = 8
 """How many earlier makers a credential remembers."""

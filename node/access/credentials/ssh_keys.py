@@ -7,7 +7,7 @@ from typing import Annotated, Literal
 
 import msgspec
 
-from node.access.ref_patterns import check_limit
+from node.access.protection.ref_patterns import check_limit
 
 KINDS = (
     "ssh-ed25519",

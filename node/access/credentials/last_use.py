@@ -8,9 +8,9 @@ from collections.abc import Callable, Iterable, Sequence
 from datetime import date, timedelta
 from typing import NamedTuple
 
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.rules import Credential
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 from node.protocol.queries import UseReport
 
 KEPT_DAYS = 90

@@ -3,8 +3,8 @@ checks the credential that the ticket was issued for. Only the repository's Git 
 the ticket. These endpoints also serve large files from the repository's forks and parents, if the
 credential may read those repositories (L3)."""
 
+from node.access.credentials.signed import Form, Sign, Verify
 from node.access.rules import UNDECIDED_EXPIRY, Credential, Right
-from node.access.signed import Form, Sign, Verify
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.times import Now
 

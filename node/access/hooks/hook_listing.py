@@ -12,8 +12,8 @@ from itertools import groupby, islice
 
 from msgspec.structs import replace
 
-from node.access.hook_rights import Named, administers, of_pattern
-from node.access.hooks import PREFIX, Hook, HookName, patterns_of
+from node.access.hooks.hook_rights import Named, administers, of_pattern
+from node.access.hooks.hooks import PREFIX, Hook, HookName, patterns_of
 from node.access.rules import CLUSTER, Right, Who, right_to_record
 from node.access.state import AccessState
 from node.access.terms import Term

@@ -11,9 +11,9 @@ from collections.abc import Callable
 from dataclasses import replace
 from functools import cached_property
 
-from node.access.protect import rules_of
-from node.access.ref_patterns import lookup
-from node.access.short_names import HIDING_PREFIXES, branches_hidden_by
+from node.access.protection.protect import rules_of
+from node.access.protection.ref_patterns import lookup
+from node.access.protection.short_names import HIDING_PREFIXES, branches_hidden_by
 from node.access.state import AccessState
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register

@@ -14,10 +14,15 @@ from functools import cached_property, partial
 from types import MappingProxyType
 from typing import NamedTuple
 
+from node.access.protection.ref_patterns import lookup
+from node.access.protection.short_names import (
+    branches_hidden_by,
+    namesakes,
+    refs_hiding,
+    tracked_as,
+)
 from node.access.records import EVERY_WRITER, Protection, protect_of, tag_of
-from node.access.ref_patterns import lookup
 from node.access.rules import CLUSTER, RIGHTS, Right, Who, right_of
-from node.access.short_names import branches_hidden_by, namesakes, refs_hiding, tracked_as
 from node.access.state import AccessState
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, Oid, OwnerId, RefName, RepoId

@@ -15,7 +15,7 @@ from enum import Enum
 from msgspec import Struct
 
 from node.access.actors import Actor
-from node.access.protect import rules_of
+from node.access.protection.protect import rules_of
 from node.access.records import CREDENTIAL_PREFIX, ROLES, Group, User
 from node.access.rules import Right, Who, right_of
 from node.access.state import AccessState

@@ -8,7 +8,9 @@ rotation relabels a token.
 from datetime import datetime, timedelta
 from typing import NamedTuple
 
-from node.access.logins import CLOCKS_S
+from node.access.credentials.logins import CLOCKS_S
+from node.access.credentials.ssh_keys import Key
+from node.access.credentials.tokens import Token
 from node.access.records import (
     SYSTEM,
     Job,
@@ -19,8 +21,6 @@ from node.access.records import (
     parts_of,
     tokens_of,
 )
-from node.access.ssh_keys import Key
-from node.access.tokens import Token
 
 
 class Held(NamedTuple):

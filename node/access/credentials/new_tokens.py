@@ -7,12 +7,12 @@ from datetime import date, datetime, timedelta
 from itertools import islice
 from typing import Literal
 
+from node.access.credentials.expiry import WARNING_DAYS
+from node.access.credentials.makers import rotated_by
+from node.access.credentials.tokens import Token
 from node.access.edit import Changed, TokenExists, edited
-from node.access.expiry import WARNING_DAYS
-from node.access.makers import rotated_by
 from node.access.records import RecordRefused, check_level
 from node.access.state import AccessState
-from node.access.tokens import Token
 
 PURGED_MAX = 48
 """How many expired tokens one edit removes.

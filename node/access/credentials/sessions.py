@@ -9,9 +9,9 @@ issuer and the subject. The linked account is also looked up on every request.
 
 from urllib.parse import quote, unquote
 
-from node.access.logins import CLOCKS_S
+from node.access.credentials.logins import CLOCKS_S
+from node.access.credentials.signed import Form, Sign, Verify
 from node.access.rules import UNDECIDED_EXPIRY, Credential, Login
-from node.access.signed import Form, Sign, Verify
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
 

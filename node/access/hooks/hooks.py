@@ -17,8 +17,8 @@ from urllib.parse import unquote
 
 import msgspec
 
-from node.access.hook_events import EVENTS, PUSH, REQUEST_EVENTS
-from node.access.ref_patterns import check_limit
+from node.access.hooks.hook_events import EVENTS, PUSH, REQUEST_EVENTS
+from node.access.protection.ref_patterns import check_limit
 from node.protocol.model.names import NameRefused, check_owner, check_repo_id
 
 HookName = NewType("HookName", str)

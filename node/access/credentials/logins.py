@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 import jwt
 from cryptography.exceptions import UnsupportedAlgorithm
 
-from node.access import links
+from node.access.credentials import links
 from node.access.rules import UNDECIDED_EXPIRY, Credential, Login
 from node.protocol.model.times import Now
 

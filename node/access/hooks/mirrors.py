@@ -8,7 +8,7 @@ past or from another cluster is paused, without any step that could be forgotten
 import re
 from collections.abc import Sequence
 
-from node.access.hooks import ALL, NAME, OWNER, Hook, split_user
+from node.access.hooks.hooks import ALL, NAME, OWNER, Hook, split_user
 from node.access.records import RecordRefused
 from node.access.state import AccessState
 from node.access.terms import Term

@@ -8,7 +8,7 @@ read. The hook of an owner also stops while that account is disabled, or once th
 from collections.abc import Iterable, Iterator
 from datetime import datetime
 
-from node.access.hooks import OPERATOR, Deleted, Hook, patterns_of
+from node.access.hooks.hooks import OPERATOR, Deleted, Hook, patterns_of
 from node.access.records import SYSTEM, Removed, User
 from node.access.rules import (
     Credential,

@@ -1,0 +1,1 @@
+"""The records of webhooks and push mirrors, and the rights with which they read."""

@@ -1,0 +1,1 @@
+"""Protection rules: who may move which refs, and what must hold first."""
