@@ -12,27 +12,14 @@ from dataclasses import dataclass
 from starlette.types import ASGIApp
 
 from api.authorization import ANYBODY, EVERYBODY, Needs, On
-from api.web import (
-    account,
-    cluster,
-    contents,
-    downloads,
-    inbox,
-    manual,
-    new,
-    pushes,
-    releases,
-    report,
-    repositories,
-    settings,
-    sign_in,
-    trash,
-    undo,
-)
+from api.web import cluster, contents, downloads, manual, new, releases, repositories, trash
+from api.web.account import account, sign_in
 from api.web.admin import hooks, log, owners
 from api.web.page_request import Page, PageRequest
-from api.web.pulls import commits, conversation, editing, files, listing, review, threads
+from api.web.pulls import commits, conversation, editing, files, inbox, listing, review, threads
 from api.web.pulls import new as new_pull
+from api.web.pushes import pushes, undo
+from api.web.settings import report, settings
 from node.access.rules import Right
 
 Handler = Callable[[PageRequest], Awaitable[Page | ASGIApp]]

@@ -18,9 +18,11 @@ from api.hosts import check_host
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.rest import public_keys
-from api.web import addresses, authorization, error_pages, go_import, pull_forms, sign_in, static
+from api.web import addresses, authorization, error_pages, go_import, static
+from api.web.account import sign_in
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
+from api.web.pulls import forms as pull_forms
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
 from node.common import manual

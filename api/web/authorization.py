@@ -13,10 +13,11 @@ from api.incomplete import require_complete
 from api.problems import problem
 from api.rate_limiter import RateLimiter
 from api.request_log import client_address, log_entry_of
-from api.web import cluster, downloads, manual, pushes
+from api.web import cluster, downloads, manual
+from api.web.account.sign_in import COOKIE
 from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
-from api.web.sign_in import COOKIE
+from api.web.pushes import pushes
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable

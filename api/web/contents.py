@@ -9,9 +9,9 @@ from starlette.responses import RedirectResponse, Response
 
 from api.disconnects import while_connected
 from api.site import base_url
-from api.web import pull_links
 from api.web.guest_jobs import run_restricted
 from api.web.page_request import NotFound, Page, PageRequest
+from api.web.pulls import links as pull_links
 from api.web.revisions import (
     Rev,
     branches,

@@ -11,7 +11,9 @@ from urllib.parse import quote, unquote, urlsplit
 import pytest
 from playwright.sync_api import Browser, Page
 
-from api.web import addresses, contents, downloads, releases, report, sign_in
+from api.web import addresses, contents, downloads, releases
+from api.web.account import sign_in
+from api.web.settings import report
 from tests.browser.chromium import tab
 from tests.browser.examination import SQUEEZED, TWO_VIEWS, VIEWS, examine
 from tests.browser.scene import HOSTILE, HOSTILE_BRANCH, LONG, SCRIPT, Scene

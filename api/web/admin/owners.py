@@ -11,10 +11,12 @@ from typing import Any
 from starlette.responses import RedirectResponse, Response
 
 from api.problems import problem
-from api.web import account, forms, paging, roles, rules
+from api.web import forms, paging
+from api.web.account import account
 from api.web.admin import offboarding
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import NotFound, Page, PageRequest
+from api.web.settings import roles, rules
 from node.access.credentials import links
 from node.access.records import Group, Record, Removed, User
 from node.access.rules import Right

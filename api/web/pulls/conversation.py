@@ -7,11 +7,11 @@ from typing import Literal, NamedTuple
 
 from starlette.responses import Response
 
-from api.web import pull_forms
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pull_forms import PullForm
+from api.web.pulls import forms as pull_forms
 from api.web.pulls import merge_box
+from api.web.pulls.forms import PullForm
 from api.web.pulls.texts import rendered
 from api.web.pulls.threads import Thread, threads_of
 from api.web.pulls.viewed import number_of, pull_page, viewed

@@ -5,11 +5,11 @@ from hashlib import sha256
 from msgspec import UNSET
 from starlette.responses import Response
 
-from api.web import pull_forms
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pull_forms import PullForm
+from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import number_of, pull_page, viewed
 from node.pulls.errors import PullAbsent
 from node.pulls.records import number_of_id

@@ -13,11 +13,11 @@ from typing import NamedTuple, cast, get_args
 from starlette.responses import Response
 
 from api.git.exchange import take_txn
-from api.web import pull_forms
 from api.web.forms import NotDone, check, redirect
 from api.web.page_request import PageRequest
 from api.web.pull_commits import WorkerCommits
-from api.web.pull_forms import PullForm
+from api.web.pulls import forms as pull_forms
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed, number_of
 from node.access.rules import client_of
 from node.ports.errors import Busy

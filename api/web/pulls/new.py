@@ -4,12 +4,12 @@ If the branch has an open request already, the page leads there."""
 from markupsafe import Markup
 from starlette.responses import RedirectResponse, Response
 
-from api.web import pull_forms
 from api.web.contents import diff_options, run_page
 from api.web.forms import UNSENT, SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pull_forms import PullForm
+from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewer, require_level
 from api.web.revisions import Rev, default_branch
 from node.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX

@@ -10,12 +10,12 @@ from typing import cast, get_args
 
 from starlette.responses import Response
 
-from api.web import pull_forms
 from api.web.forms import SubmittedForm, redirect
 from api.web.page_request import Page, PageRequest
-from api.web.pull_forms import PullForm
 from api.web.pulls import diff_view, files, threads
+from api.web.pulls import forms as pull_forms
 from api.web.pulls.drafts import drafts_in
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import viewed
 from node.ports.errors import EditRefused
 from node.pulls.commits import Diff

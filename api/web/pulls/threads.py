@@ -8,12 +8,12 @@ from functools import partial
 from markupsafe import Markup
 from starlette.responses import Response
 
-from api.web import pull_forms
 from api.web.forms import redirect
 from api.web.page_request import Page, PageRequest
 from api.web.pull_commits import WorkerCommits
-from api.web.pull_forms import PullForm
+from api.web.pulls import forms as pull_forms
 from api.web.pulls import texts
+from api.web.pulls.forms import PullForm
 from api.web.pulls.viewed import Viewed
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid

@@ -22,7 +22,7 @@ LOGIN_S = 12 * 3600
 It is short, as removals and group changes at the issuer are seen only at sign-in."""
 
 ATTEMPT = Form("sign-in", 7)
-"""The cookie for a sign-in in progress at an issuer (``api/web/sign_in.py``)."""
+"""The cookie for a sign-in in progress at an issuer (``api/web/account/sign_in.py``)."""
 ATTEMPT_S = 600
 
 CONFIRMATION = Form("confirmation", 2)

@@ -15,7 +15,8 @@ from node.client.repositories import path_of, repository_name
 from node.client.rest import get
 from node.command.options import NodeUrl, RepoName
 from node.command.output import Output, table
-from node.common.text.review_rows import (
+from node.common.text.wording import counted
+from node.pulls.report_rows import (
     REVIEWED,
     by_time,
     csv_lines,
@@ -24,7 +25,6 @@ from node.common.text.review_rows import (
     summary,
     time_text,
 )
-from node.common.text.wording import counted
 
 PAGE_TIMEOUT_S = 600.0
 """The first page may have to read long histories."""

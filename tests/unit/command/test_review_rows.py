@@ -1,6 +1,6 @@
 """The words of the report on reviews."""
 
-from node.common.text.review_rows import evidence
+from node.pulls.report_rows import evidence
 
 
 def test_pushers_that_a_restore_has_forgotten_are_shown_as_unknown():

@@ -9,7 +9,7 @@ from base64 import b64encode
 from api.github import listing
 from api.github.graphql import work
 from api.github.root import EXCLUDED
-from api.web.sign_in import COOKIE
+from api.web.account.sign_in import COOKIE
 from node.service.read import directory
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site

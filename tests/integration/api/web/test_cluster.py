@@ -9,7 +9,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from structlog.testing import capture_logs
 
-from api.web import authorization, cluster, push_rows
+from api.web import authorization, cluster
+from api.web.pushes import push_rows
 from node.access.rules import Credential
 from node.catalog.backup_schedules import Plan
 from node.ports.errors import BeingRepaired, ReadUnavailable, StorageError

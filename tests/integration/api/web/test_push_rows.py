@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from api.web import push_rows
+from api.web.pushes import push_rows
 from node.protocol.model.names import RepositoryName
 from node.service.read.reads import Consistency
 from tests.support.github import WEB, Api

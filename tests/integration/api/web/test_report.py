@@ -5,7 +5,7 @@ import io
 
 import pytest
 
-from api.web import report
+from api.web.settings import report
 from node.access.records import Protection
 from tests.support.github import WEB
 from tests.support.in_process.site import words

@@ -6,9 +6,10 @@ from typing import Any
 import msgspec
 
 from api.problems import shortened
-from api.web import forms, removals
+from api.web import forms
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
+from api.web.settings import removals
 from node.access.protection.protect import ALWAYS, full_pattern
 from node.access.protection.reporters import why_unknown
 from node.access.protection.rule_patches import completed

@@ -13,11 +13,13 @@ from itertools import islice
 import msgspec
 from starlette.responses import Response
 
-from api.web import account, forms, keys, mirrors, paging, removals, roles, rules
+from api.web import forms, paging
+from api.web.account import account, keys
 from api.web.admin.hooks import adopt as adopt_hook
 from api.web.admin.hooks import remove as remove_hook
 from api.web.forms import ROWS_MAX, UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
+from api.web.settings import mirrors, removals, roles, rules
 from node.access.protection.protect import rules_of
 from node.access.records import SYSTEM, Record, RepositoryRecord
 from node.access.removals import Json

@@ -6,9 +6,10 @@ from typing import NamedTuple
 
 from starlette.responses import Response
 
-from api.web import forms, paging, removals
+from api.web import forms, paging
 from api.web.forms import Fields, NotDone
 from api.web.page_request import PageRequest
+from api.web.settings import removals
 from node.access.records import ROLES, Group, Record, Removed, User
 from node.access.rules import Right
 from node.protocol.model.ids import OwnerId

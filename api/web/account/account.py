@@ -5,9 +5,11 @@ from typing import Literal
 
 from starlette.responses import Response
 
-from api.web import forms, keys, paging, rules, sign_in
+from api.web import forms, paging
+from api.web.account import keys, sign_in
 from api.web.forms import UNSENT, Fields, NotDone, SubmittedForm
 from api.web.page_request import Page, PageRequest
+from api.web.settings import rules
 from node.access.edit import TokenExists
 from node.access.records import keys_of, tokens_of
 from node.access.rules import SELF, Right

@@ -8,7 +8,7 @@ from urllib.parse import urlencode
 from api.freshness import VERSION_MAX
 from api.rest.transactions import base_of, find, is_at_outpost, state_of
 from api.web.page_request import NotFound, Page, PageRequest
-from api.web.push_rows import push_rows
+from api.web.pushes.push_rows import push_rows
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right
 from node.common import timeline

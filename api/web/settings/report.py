@@ -15,7 +15,7 @@ from api.web.page_request import Page, PageRequest
 from node.access.rules import Right
 from node.answers.reviews import ReviewRow
 from node.common.period import Period
-from node.common.text import review_rows
+from node.pulls import report_rows as review_rows
 from node.service.pulls.reads import tip_of
 from node.service.pulls.report import Question
 from node.service.read.reads import Consistency

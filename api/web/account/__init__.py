@@ -1,0 +1,1 @@
+"""Signing in, and the viewer's own tokens and keys."""

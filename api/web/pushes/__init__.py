@@ -1,0 +1,1 @@
+"""The pages that list a repository's pushes, and undo them."""
