@@ -23,8 +23,8 @@ from node.access.archive import blocks_of, content_of, tags_by_blob
 from node.access.credentials.new_tokens import PURGED_MAX
 from node.access.records import ACCESS_REPOSITORY
 from node.client.rest import request
-from node.command.drill.push import ZERO, Fate, commit
-from node.command.local import processes
+from node.deploy.local import processes
+from node.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import Oid
 from node.service.access.list_follower import SAVE_DELAY_S
 from node.storage.git.process import Git, GitLimits

@@ -27,7 +27,7 @@ from bench.placement import settle
 from bench.pulls.nodes import await_idle
 from bench.rounds import Work, measure
 from node.client.rest import request
-from node.command.drill.push import ZERO, commit
+from node.diagnose.drill.push import ZERO, commit
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet
 from tests.support.cluster.idle_repositories import name_of

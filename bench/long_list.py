@@ -31,10 +31,10 @@ from bench.placement import PATIENCE_S, create, node_mib, paced, settle
 from node.client.rest import acting_with, get, request
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
-from node.command.drill.push import ZERO, Fate, Pushed, commit
-from node.command.local import processes
-from node.command.local.home import Home
 from node.config import Config
+from node.deploy.local import processes
+from node.deploy.local.home import Home
+from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from node.placement.voter_choice import Candidate, place
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import VoterSet

@@ -24,9 +24,9 @@ from statistics import mean
 from typing import Any
 
 from node.client.rest import Connection, NodeSilent, get, request
-from node.command.drill.push import ZERO, Fate, Pushed, commit
-from node.command.local import processes
-from node.command.local.home import ClusterNode
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode
+from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, peak_mib
 from tests.support.waiting import wait
 

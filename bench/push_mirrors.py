@@ -29,8 +29,8 @@ from typing import Any
 from api.git.pkt import FLUSH_PKT, pkt
 from node.access.hooks.hooks import HOOKS_MAX
 from node.client.rest import request
-from node.command.drill.push import ZERO, commit
-from node.command.local import processes
+from node.deploy.local import processes
+from node.diagnose.drill.push import ZERO, commit
 from node.hooks.backlog import PAUSE_S
 from node.hooks.sender import MIRRORS_AT_ONCE, ROUND_S
 from tests.support.cluster.lab import Lab, keeping_logs, lab, machine, tell

@@ -38,9 +38,9 @@ from bench.names import BUILD_TIMEOUT_S, RATIO_MAX, TIMEOUT_S, restart, settle
 from node.access.credentials.tokens import sha256_of
 from node.client.rest import Connection, acting_with, request
 from node.command.credential_store import CredentialStore
-from node.command.drill.push import ZERO, Fate, commit
-from node.command.local import processes
 from node.config import Config
+from node.deploy.local import processes
+from node.diagnose.drill.push import ZERO, Fate, commit
 from node.service.access.authorizer import PAUSE_S
 from node.storage.list_index import FOLDER
 from tests.support.cluster.idle_records import add_records, write_pack

@@ -27,9 +27,9 @@ import aiohttp
 from bench.long_list import gitquorum, python_of, released_cluster, try_push, while_stopped
 from bench.placement import PATIENCE_S
 from node.client.rest import NodeSilent, request
-from node.command.drill.push import ZERO, Pushed, commit
-from node.command.local import processes
 from node.config import Config
+from node.deploy.local import processes
+from node.diagnose.drill.push import ZERO, Pushed, commit
 from node.protocol.model.change import PackRef
 from tests.support.cluster.idle_records import (
     PEOPLE,

@@ -17,10 +17,10 @@ from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.command.commands import HELP_OPTIONS, RootGroup
 from node.command.help import Command
 from node.command.lazy import resume_collection
-from node.command.local.home import FOLDER, Home
 from node.common.platform import console
 from node.common.text.printable import printable_lines
 from node.common.text.shell import command_line
+from node.deploy.local.home import FOLDER, Home
 
 app = typer.Typer(
     name="gitquorum",
@@ -70,8 +70,8 @@ def settings(
         home.check_found()
     # A node needs neither the user's credentials nor the command's HTTP client.
     if context.invoked_subcommand != "serve":
-        from node.command.machine_node import choose_home
         from node.command.own_folder import use_folder
+        from node.deploy.machine_node import choose_home
 
         use_folder(context, choose_home(home, context.invoked_subcommand, named=named), named=named)
 

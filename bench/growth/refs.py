@@ -9,8 +9,8 @@ from statistics import median
 
 from api.git.pkt import FLUSH_PKT, pkt
 from bench.growth.curve import Curve, Point, say
-from node.command.drill.load import Lane
-from node.command.drill.push import CAPABILITIES, ZERO, Fate, meaning
+from node.diagnose.drill.load import Lane
+from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, meaning
 from node.ports.objects import EMPTY_PACK
 from tests.support.cluster.lab import Lab
 

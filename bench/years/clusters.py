@@ -12,12 +12,12 @@ from pathlib import Path
 from node.access.records import ACCESS_REPOSITORY
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
-from node.command.integrity.journals import reading
 from node.command.local.down import down
-from node.command.local.home import Home
-from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
+from node.diagnose.journals import reading
 from node.storage.journal.inspection import newest_version
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.lab import Lab, keeping_logs

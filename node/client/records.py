@@ -249,7 +249,8 @@ def made_by(url: str, who: str) -> tuple[list[dict[str, str]], list[str]]:
 
 
 def _is_by(held: ShownToken | ShownKey | ShownJob, who: str, renames: Mapping[str, str]) -> bool:
-    """A credential has the name that its creator had at the time (``access/credentials/makers.py``)."""
+    """A credential has the name that its creator had at the time
+    (``access/credentials/makers.py``)."""
     actor = held.get("by", "").partition("+")[0]
     account, _, label = actor.rpartition("/")
     present = renames.get(account, account)

@@ -18,10 +18,10 @@ from node.client import git, store
 from node.client.errors import CommandError
 from node.client.git import settings_environment
 from node.client.store import clean_token
-from node.command.local import git_credentials, regions
-from node.command.local.home import Cluster, ClusterNode, Home
-from node.command.local.link_files import LinkFiles
 from node.common.text.files import read_toml
+from node.deploy.local import git_credentials, regions
+from node.deploy.local.home import Cluster, ClusterNode, Home
+from node.deploy.local.link_files import LinkFiles
 
 TOKEN_VARIABLE = "GITQUORUM_TOKEN"
 RENEWED_AFTER_S = 240.0
@@ -122,8 +122,8 @@ class CredentialStore:
 
     def _sign(self, to: str) -> str:
         from node.access.credentials import operators
-        from node.command.local.folders import newest_list
         from node.crypto.keys import KeyRefused, read_private
+        from node.deploy.local.folders import newest_list
         from node.protocol.model.ids import NodeId
 
         cluster = self._cluster()
@@ -191,7 +191,7 @@ class CredentialStore:
 
 def _is_running(place: ClusterNode) -> bool:
     # Only a local cluster has processes, so a client does not load psutil for this.
-    from node.command.local import processes
+    from node.deploy.local import processes
 
     return processes.running(place) is not None
 

@@ -12,9 +12,9 @@ from typing import Annotated, Any, get_args, get_origin
 
 from node.client import token_warning
 from node.client.progress import reporting_requests_to
-from node.command.local.home import Home
 from node.command.options import Apply, At, From, Json, Yes, home_of
 from node.command.output import Output
+from node.deploy.local.home import Home
 
 Function = Callable[..., object]
 _LAST = (Apply, Yes, At, Json)

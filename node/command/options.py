@@ -16,11 +16,11 @@ from node.client.errors import CommandError, ConsentNeeded, Exit
 from node.client.rest import first_alive
 from node.client.urls import node_url
 from node.command.credential_store import CredentialStore
-from node.command.local.home import Home, NoCluster
-from node.command.machine_node import MachineNode, as_owner_of
 from node.command.remote.cluster import RemoteHome
 from node.command.scripts import run_by_script
 from node.common.text.printable import printable_lines
+from node.deploy.local.home import Home, NoCluster
+from node.deploy.machine_node import MachineNode, as_owner_of
 
 Json = Annotated[
     bool,

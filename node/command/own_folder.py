@@ -9,9 +9,9 @@ import typer
 from node.client import trust
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
-from node.command.local.home import Home
-from node.command.machine_node import NEED_THE_NODE, MachineNode
 from node.command.options import Settings
+from node.deploy.local.home import Home
+from node.deploy.machine_node import NEED_THE_NODE, MachineNode
 
 
 def use_folder(context: typer.Context, home: Home, *, named: bool) -> None:

@@ -1,8 +1,8 @@
 """Finds the current status of a credential that was used to push to an outpost (H6). Reads
 ``gitquorum/access`` history.
 
-The credential still exists, has expired, or was revoked. ``access/credentials/succession.py`` determines which
-case applies after each change to the holder's record. Methods raise ``NodeError``.
+The credential still exists, has expired, or was revoked. ``access/credentials/succession.py``
+determines which case applies after each change to the holder's record. Methods raise ``NodeError``.
 """
 
 from contextlib import aclosing

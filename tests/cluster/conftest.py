@@ -14,7 +14,7 @@ import pytest
 
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
-from node.command.local.home import Home
+from node.deploy.local.home import Home
 from tests.support.cluster.brokers import Broker, DockerBroker, LocalBroker
 from tests.support.cluster.given_broker import GivenBroker
 from tests.support.cluster.harness import Cluster, Work

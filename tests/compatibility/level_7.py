@@ -29,7 +29,8 @@ _LOWER_LIMITS = """
 import sys
 
 if "serve" in sys.orig_argv:
-    from node.service.admin import archiver, token_removal
+    from node.service.archives import archiver
+    from node.service.records import token_removal
 
     archiver.VERSIONS_MAX = 12
     archiver.RECENT_VERSIONS = 2

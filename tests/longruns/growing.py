@@ -26,8 +26,8 @@ from types import SimpleNamespace
 
 from node.client.rest import acting_with, authorization, request
 from node.command.credential_store import CredentialStore
-from node.command.local import processes
-from node.command.local.home import SSH_ABOVE, Home
+from node.deploy.local import processes
+from node.deploy.local.home import SSH_ABOVE, Home
 from tests.longruns.rolling_upgrade import logged_errors
 from tests.support.cluster.harness import free_port_range, git, refs_of, run
 from tests.support.cluster.lab import Lab

@@ -31,7 +31,7 @@ from urllib.parse import unquote
 
 from api.web import addresses
 from node.client.rest import request
-from node.command.drill.push import ZERO, Fate, commit
+from node.diagnose.drill.push import ZERO, Fate, commit
 from tests.longruns import private_pulls
 from tests.longruns.private_pulls import ON_LINE, Call
 from tests.support.cluster.lab import Lab, lab, machine

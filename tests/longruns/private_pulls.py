@@ -14,7 +14,7 @@ from graphql import get_named_type
 from api.github.graphql.documents import SCHEMA
 from api.github.pulls.routes import ROUTES
 from node.access.hooks.hook_events import EVENTS
-from node.command.drill.push import ZERO, Fate, commit
+from node.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.model.ids import number_of
 from node.pulls.records import IDS_PER_REQUEST
 from tests.support.cluster.lab import Lab

@@ -31,10 +31,10 @@ from node import __version__
 from node.backup.folder.backup_set import format_at
 from node.client.rest import acting_with
 from node.command.credential_store import CredentialStore
-from node.command.drill.push import ZERO, Fate, commit
-from node.command.local import processes
-from node.command.local.home import Home
 from node.common import timeline
+from node.deploy.local import processes
+from node.deploy.local.home import Home
+from node.diagnose.drill.push import ZERO, Fate, commit
 from node.protocol.features import Feature
 from node.protocol.levels import HIGHEST, LOWEST
 from node.storage.journal.levels import FORMATS

@@ -13,9 +13,9 @@ import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, closing, contextmanager
 
-from node.command.drill.push import ZERO, Fate, commit
-from node.command.local import processes
 from node.common import timeline
+from node.deploy.local import processes
+from node.diagnose.drill.push import ZERO, Fate, commit
 from tests.support.cluster.distance import Distance
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait

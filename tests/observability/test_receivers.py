@@ -3,8 +3,8 @@
 import base64
 from pathlib import Path
 
-from node.command.observability.files import Folder
-from node.command.observability.receiver import receiver_of
+from node.deploy.observability.files import Folder
+from node.deploy.observability.receiver import receiver_of
 from tests.observability.programs import alertmanager, installed, tool
 from tests.observability.receivers import mail_server, webhook
 from tests.support.waiting import wait

@@ -19,8 +19,8 @@ from api.app import create_app
 from api.github.request import rest_workers
 from api.web.app import Web
 from node import serve
-from node.command.local.home import Home
 from node.command.schedule.job import perform
+from node.deploy.local.home import Home
 from node.ports.errors import StorageError
 from node.storage import threads
 from node.storage.access_stamp import AccessStampFile

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from node.command.audit.audit import AuditFilter, write
-from node.command.audit.proof import Proofs
 from node.command.audit.writers import Json, Writer
-from node.command.integrity.journals import reading
 from node.config import Config
+from node.diagnose.audit.proof import Proofs
+from node.diagnose.journals import reading
 from node.protocol.consensus.acceptor import CommitOp
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.ids import Oid

@@ -67,7 +67,10 @@ PROSE = [
 """The words that follow the product's name in a sentence."""
 FOR_ANYONE = (
     "node/access",
-    "node/service/admin",
+    "node/service/records",
+    "node/service/hooks",
+    "node/service/archives",
+    "node/service/sign_in",
     "node/service/write",
     "node/service/repositories",
     "api/git",

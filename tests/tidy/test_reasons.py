@@ -18,11 +18,10 @@ ADAPTERS = {
         "node/storage/git/receive/quarantine.py node/storage/git/receive/pack_validator.py "
         "node/maintenance/repair/read_repair.py "
         "node/workers/objects/scratch.py api/web/downloads.py "
-        "node/command/local/git_credentials.py node/storage/git/outgoing.py"
+        "node/deploy/local/git_credentials.py node/storage/git/outgoing.py"
     ),
     "those of SQLite, Docker and graphql-core": (
-        "node/storage/journal/errors.py node/command/local/docker.py "
-        "api/github/graphql/documents.py"
+        "node/storage/journal/errors.py node/deploy/local/docker.py api/github/graphql/documents.py"
     ),
     "a bucket's refusal, only to quote the permission that it names": "node/storage/s3/refusals.py",
     "sentences that releases send or store without a code": (

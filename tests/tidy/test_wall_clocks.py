@@ -22,12 +22,12 @@ EXCEPTIONS = {
         "api/server/server.py api/web/frame.py api/web/streaming.py "
         "broker/codec.py node/common/logs.py "
         "node/common/platform/machine.py node/workers/html/formatting.py "
-        "node/command/audit/audit.py node/backup/save/backup.py node/command/doctor/machine.py "
+        "node/command/audit/audit.py node/backup/save/backup.py node/diagnose/doctor/machine.py "
         "node/command/schedule/schedule.py node/storage/journal/tables/epochs.py"
     ),
     "the default date of a Git commit": (
         "node/workers/objects/builder.py node/command/cluster/selfcheck.py "
-        "node/command/drill/load.py node/command/drill/push.py"
+        "node/diagnose/drill/load.py node/diagnose/drill/push.py"
     ),
     "the expiry of another host's address, which is then asked for again": (
         "node/hooks/mirrors/lfs_batch.py"
@@ -45,9 +45,9 @@ EXCEPTIONS = {
     "a claim that a node checks against the cluster's time": (
         "node/command/credential_store.py node/command/deploy/join.py"
     ),
-    "a comparison with the cluster's time": ("node/checks/clocks.py node/command/setup/checks.py"),
+    "a comparison with the cluster's time": ("node/checks/clocks.py node/deploy/setup/checks.py"),
     "TLS, where each end checks dates by its own clock": (
-        "node/crypto/certificates.py node/crypto/tls.py node/command/doctor/settings.py "
+        "node/crypto/certificates.py node/crypto/tls.py node/diagnose/doctor/settings.py "
         "node/command/local/authority.py node/command/setup/names.py"
     ),
     "the age of this machine's backup, which only raises a warning": (

@@ -47,7 +47,7 @@ def _supported_level() -> int:
 def _journal_is_too_new(data: Path) -> bool:
     # A missing or damaged journal is no reason to refuse, because the node recovers from its peers.
     with suppress(Exception):
-        from node.command.integrity.journals import copied
+        from node.diagnose.journals import copied
         from node.storage.journal.levels import FORMATS, format_of
 
         with copied(data) as db:

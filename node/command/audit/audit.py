@@ -26,7 +26,16 @@ from node.client.disk_lists import ReadBlobs
 from node.client.disk_map import disk_set
 from node.client.errors import CommandError, Exit
 from node.client.records import owner_name, repository_key
-from node.command.audit.cluster import (
+from node.command.audit.coverage import Coverage
+from node.command.audit.writers import Csv, Json, Line, Text, Writer
+from node.command.options import OwnedHome
+from node.command.output import Output
+from node.common.period import ALWAYS, Period
+from node.common.platform.encryption import encrypted
+from node.common.text.access_records import words
+from node.config import Config, StoredConfig
+from node.deploy.local.home import ClusterNode, Home
+from node.diagnose.audit.cluster import (
     elsewhere,
     is_readable,
     list_blobs,
@@ -35,20 +44,11 @@ from node.command.audit.cluster import (
     selection,
     settings_changed,
 )
-from node.command.audit.coverage import Coverage
-from node.command.audit.governing import Governing, governing
-from node.command.audit.history import History
-from node.command.audit.proof import Checked, Proofs, gaps
-from node.command.audit.rights import Rights
-from node.command.audit.writers import Csv, Json, Line, Text, Writer
-from node.command.integrity.journals import JournalReader, reading
-from node.command.local.home import ClusterNode, Home
-from node.command.options import OwnedHome
-from node.command.output import Output
-from node.common.period import ALWAYS, Period
-from node.common.platform.encryption import encrypted
-from node.common.text.access_records import words
-from node.config import Config, StoredConfig
+from node.diagnose.audit.governing import Governing, governing
+from node.diagnose.audit.history import History
+from node.diagnose.audit.proof import Checked, Proofs, gaps
+from node.diagnose.audit.rights import Rights
+from node.diagnose.journals import JournalReader, reading
 from node.maintenance.housekeeping.gc_roots import root_of
 from node.ports.errors import StorageError
 from node.protocol.model.change import Change, ChangeKind, Request

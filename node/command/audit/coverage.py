@@ -3,9 +3,9 @@
 import sys
 from dataclasses import dataclass, field
 
-from node.command.audit.proof import Checked
 from node.command.output import Output
 from node.common.text.wording import counted
+from node.diagnose.audit.proof import Checked
 
 WARNINGS_MAX = 20
 

@@ -16,12 +16,12 @@ from node.command.backup.machine import (
     record_good_backup,
 )
 from node.command.backup.prune import NO_PERIODS, Periods
-from node.command.local.home import Home
 from node.command.options import From, NodeUrl
 from node.command.output import Output
 from node.common.text.sizes import megabytes
 from node.common.text.wording import counted
 from node.crypto.invitations import Welcome
+from node.deploy.local.home import Home
 
 
 def make(

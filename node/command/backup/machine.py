@@ -8,13 +8,13 @@ import msgspec
 from msgspec.structs import replace
 
 from node.client.errors import CommandError, Exit
-from node.command.local.home import Home
-from node.command.machine_node import MachineNode, as_owner_of
 from node.common.platform.installation import BACKUP
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
 from node.config import Member, StoredConfig
 from node.crypto.invitations import Welcome
 from node.crypto.keys import KeyRefused
+from node.deploy.local.home import Home
+from node.deploy.machine_node import MachineNode, as_owner_of
 from node.membership.welcome import welcome
 from node.storage.files import fsync, write_private_text
 from node.storage.node_list import load_nodes

@@ -14,10 +14,10 @@ from node.command.cluster.nodes import (
     show,
     survey,
 )
-from node.command.local.grow import forget
-from node.command.local.home import Home
 from node.command.options import Confirm, NodeName
 from node.command.output import Output
+from node.deploy.local.grow import forget
+from node.deploy.local.home import Home
 
 
 def remove(url: OtherNodeUrl, name: NodeName, home: Home, output: Output, confirm: Confirm) -> None:

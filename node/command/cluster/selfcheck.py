@@ -23,9 +23,9 @@ from node.client.git import settings_environment
 from node.client.repositories import SELFCHECK_REPOSITORY, clone_url
 from node.client.rest import NodeSilent, authorization, get, refuse, request
 from node.command.cluster.waiting import why_not_ready
-from node.command.local.home import ClusterNode, Home
 from node.command.options import WholeCluster
 from node.command.output import Output
+from node.deploy.local.home import ClusterNode, Home
 
 GIT_TIMEOUT_S = 30.0
 

@@ -25,14 +25,15 @@ from node.checks.versions import summarize
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, at_once, get
 from node.command.cluster.nodes import PATH
-from node.command.local import brokers, link, processes
-from node.command.local.home import Cluster, ClusterNode, Home
+from node.command.local import link
 from node.command.options import PartialCluster
 from node.command.output import Output, table
 from node.command.remote.cluster import RemoteHome
 from node.command.repo import outposts
 from node.command.repo.repositories import list_repos
 from node.common.text.wording import counted
+from node.deploy.local import brokers, processes
+from node.deploy.local.home import Cluster, ClusterNode, Home
 from node.protocol.model.reasons import Reason
 
 REQUEST_TIMEOUT_S = 3.0

@@ -6,9 +6,9 @@ from collections.abc import Callable
 
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
-from node.command.local import processes
-from node.command.local.home import ClusterNode
 from node.command.output import Output
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode
 
 POLL_S = 0.1
 NEWS_TIMEOUT_S = 30.0

@@ -9,19 +9,19 @@ from typing import Annotated, Any
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.deploy.compose import ComposeOptions, init_compose
-from node.command.deploy.earlier_folders import ignore_earlier_folders
-from node.command.deploy.helm import init_helm
-from node.command.deploy.machines import init_machines
 from node.command.local.down import confirm_purge
-from node.command.local.home import Home
-from node.command.local.init import init as init_local
-from node.command.machine_node import BesideService, MachineNode, as_owner_of
-from node.command.observability.programs import init_observability
-from node.command.observability.receiver import Receiver, receiver_of
 from node.command.options import Access, Consent, From
 from node.command.output import Output
 from node.common.text.wording import counted
+from node.deploy.compose import ComposeOptions, init_compose
+from node.deploy.earlier_folders import ignore_earlier_folders
+from node.deploy.helm import init_helm
+from node.deploy.local.home import Home
+from node.deploy.local.init import init as init_local
+from node.deploy.machine_node import BesideService, MachineNode, as_owner_of
+from node.deploy.machines import init_machines
+from node.deploy.observability.programs import init_observability
+from node.deploy.observability.receiver import Receiver, receiver_of
 
 
 @dataclass(frozen=True, slots=True)

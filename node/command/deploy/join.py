@@ -24,7 +24,16 @@ from broker.topology import definitions_of_new
 from node.answers.members import NodeWelcome
 from node.client import rest
 from node.client.errors import CommandError, Exit
-from node.command.deploy.machines import (
+from node.command.local import authority
+from node.command.output import Output
+from node.common.platform.installation import NODE_FOLDER
+from node.common.text.files import read_first_line, read_toml
+from node.crypto.invitations import InvitationText, JoinRequest, Welcome
+from node.crypto.keys import KeyRefused, public_text, read_private, write_private
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode
+from node.deploy.local.init import settings_toml
+from node.deploy.machines import (
     PROGRAM,
     UNIT,
     UNIT_FILE,
@@ -32,15 +41,7 @@ from node.command.deploy.machines import (
     make_node_folder,
     start_commands,
 )
-from node.command.deploy.other_ca import expect_other_ca, keep_certificate
-from node.command.local import authority, processes
-from node.command.local.home import ClusterNode
-from node.command.local.init import settings_toml
-from node.command.output import Output
-from node.common.platform.installation import NODE_FOLDER
-from node.common.text.files import read_first_line, read_toml
-from node.crypto.invitations import InvitationText, JoinRequest, Welcome
-from node.crypto.keys import KeyRefused, public_text, read_private, write_private
+from node.deploy.other_ca import expect_other_ca, keep_certificate
 from node.membership.welcome import OWN_USER, shares_host
 from node.protocol.levels import HIGHEST
 from node.storage.files import fsync, write_private_text

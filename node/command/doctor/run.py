@@ -20,8 +20,17 @@ from node.client.rest import NodeSilent
 from node.client.threads import ends_within
 from node.command.cluster.availability import Availability
 from node.command.cluster.status import node_statuses
-from node.command.deploy import compose
-from node.command.doctor import (
+from node.command.doctor.report import report
+from node.command.options import At, From, cluster_of, home_of
+from node.command.output import Output
+from node.command.remote.cluster import RemoteHome
+from node.common.text.shell import quoted
+from node.deploy import compose
+from node.deploy.local.folders import is_lost, newest_list
+from node.deploy.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
+from node.deploy.local.init import PORT
+from node.deploy.observability import containers
+from node.diagnose.doctor import (
     alerts,
     certificates,
     disks,
@@ -44,17 +53,8 @@ from node.command.doctor import (
     ssh,
     webhooks,
 )
-from node.command.doctor.links import LinkTests
-from node.command.doctor.report import report
-from node.command.doctor.statuses import Statuses
-from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import FOLDER, Cluster, ClusterNode, Home, NoCluster
-from node.command.local.init import PORT
-from node.command.observability import containers
-from node.command.options import At, From, cluster_of, home_of
-from node.command.output import Output
-from node.command.remote.cluster import RemoteHome
-from node.common.text.shell import quoted
+from node.diagnose.doctor.links import LinkTests
+from node.diagnose.doctor.statuses import Statuses
 
 LIMIT_S = 25.0
 RECHECK_S = 2.0
@@ -127,7 +127,7 @@ def _check(home: Home, findings: list[Check], *, every: bool) -> None:
     removed = list[ClusterNode]()
     if not remote:
         # These checks need Linux, and a client does not.
-        from node.command.doctor import machine
+        from node.diagnose.doctor import machine
 
         findings += machine.environment() + machine.clock_set()
         # Only gitquorum up starts a broker on this machine.

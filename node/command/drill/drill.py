@@ -29,11 +29,14 @@ from rich.console import Group
 from node.answers.nodes import Health
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get, request
-from node.command.drill.interrupts import Interrupts
-from node.command.drill.proof import prove
-from node.command.drill.push import Pushed
-from node.command.drill.round import DrillLimits, Round, all_equal, run_round
-from node.command.drill.targets import (
+from node.command.options import Consent
+from node.command.output import Output, table
+from node.deploy.local.home import Home
+from node.diagnose.drill.interrupts import Interrupts
+from node.diagnose.drill.proof import prove
+from node.diagnose.drill.push import Pushed
+from node.diagnose.drill.round import DrillLimits, Round, all_equal, run_round
+from node.diagnose.drill.targets import (
     KINDS,
     Fault,
     Kill,
@@ -43,9 +46,6 @@ from node.command.drill.targets import (
     token_of,
     why_not,
 )
-from node.command.local.home import Home
-from node.command.options import Consent
-from node.command.output import Output, table
 
 OWNER = "gitquorum-drill"
 WELL_TIMEOUT_S = 60.0

@@ -35,11 +35,11 @@ from node.client.copies import TIMEOUT_S, all_copies
 from node.client.disk_map import DiskMap, disk_set
 from node.client.errors import CommandError
 from node.client.rest import Connection, NodeSilent, at_once, authorization, get_even_if_incomplete
-from node.command.integrity.journals import copied
-from node.command.local.home import ClusterNode
 from node.command.options import WholeCluster
 from node.command.output import Output, table
 from node.command.repo.repositories import list_repos
+from node.deploy.local.home import ClusterNode
+from node.diagnose.journals import copied
 from node.ports.errors import StorageError
 from node.ports.journal import Loaded
 from node.protocol.model.change import LFS, MAINTENANCE, Change, ChangeKind

@@ -18,9 +18,9 @@ from node.client.errors import CommandError, Exit
 from node.client.repositories import repository_name
 from node.client.rest import NodeAnswer, get, refuse, request
 from node.command.cluster.stored import stored
-from node.command.local.home import ClusterNode
 from node.command.options import Apply, ById, DefaultCluster, RepoName
 from node.command.output import Output
+from node.deploy.local.home import ClusterNode
 
 TIMEOUT_S = 3600.0
 

@@ -24,9 +24,9 @@ from node.client.progress import Progress
 from node.client.repositories import LONG_PAGE, each_listed, repository_name
 from node.client.rest import NodeSilent, at_once, first_alive, get, request
 from node.command.cluster.stored import stored
-from node.command.local.home import ClusterNode
 from node.command.options import ById, WholeCluster
 from node.command.output import Output, table
+from node.deploy.local.home import ClusterNode
 
 POLL_S = 0.2
 SHOWN_S = 5.0

@@ -13,8 +13,8 @@ from node.client.errors import CommandError, Exit
 from node.client.records import change, owner_name
 from node.client.rest import NodeSilent, first_alive, get, request
 from node.command.access import tokens
-from node.command.local import git_credentials
-from node.command.local.home import Cluster, Home
+from node.deploy.local import git_credentials
+from node.deploy.local.home import Cluster, Home
 from node.protocol.model.names import NameRefused, check_owner
 
 OTHERWISE = "first"

@@ -15,15 +15,16 @@ import typer
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.errors import CommandError, Exit
-from node.command.local import brokers, link, processes
-from node.command.local.home import IGNORED, Cluster, Home
-from node.command.machine_node import BesideService
-from node.command.observability import programs
+from node.command.local import link
 from node.command.options import Confirm
 from node.command.output import Output
 from node.command.previews import DryRun, show_dry_run
-from node.command.setup import service
 from node.common.text.wording import counted
+from node.deploy.local import brokers, processes
+from node.deploy.local.home import IGNORED, Cluster, Home
+from node.deploy.machine_node import BesideService
+from node.deploy.observability import programs
+from node.deploy.setup import service
 from node.storage import gitignore
 from node.storage.reset import former_data
 from node.storage.volumes import remove_node_folder

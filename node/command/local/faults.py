@@ -11,11 +11,11 @@ from typing import Any
 from node.client.errors import CommandError, Exit
 from node.command.cluster.availability import Availability
 from node.command.cluster.waiting import wait_serving
-from node.command.local import brokers, processes
-from node.command.local.home import Cluster, Home
 from node.command.local.up import check_ports
 from node.command.options import NodeName
 from node.command.output import Output
+from node.deploy.local import brokers, processes
+from node.deploy.local.home import Cluster, Home
 
 
 def kill(home: Home, node: NodeName, output: Output) -> None:

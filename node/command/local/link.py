@@ -19,12 +19,12 @@ from rich.console import Group
 from rich.filesize import decimal
 
 from node.client.errors import CommandError, Exit
-from node.command.local import processes, regions
-from node.command.local.home import Cluster, Home
-from node.command.local.link_files import LinkFiles, LinkSettings, Route, direction_name
-from node.command.local.sockets import wait_for
 from node.command.options import From
 from node.command.output import Output, table
+from node.deploy.local import processes, regions
+from node.deploy.local.home import Cluster, Home
+from node.deploy.local.link_files import LinkFiles, LinkSettings, Route, direction_name
+from node.deploy.local.sockets import wait_for
 
 APPLY_TIMEOUT_S = 30.0
 STOP_TIMEOUT_S = 5.0
@@ -272,7 +272,7 @@ def _apply(place: LinkFiles, settings: LinkSettings, *, launch: bool = False) ->
     elif launch:
         processes.start(
             place,
-            [sys.executable, "-P", "-m", "node.command.local.link_process", str(place.config)],
+            [sys.executable, "-P", "-m", "node.deploy.local.link_process", str(place.config)],
         )
     else:
         return

@@ -18,9 +18,9 @@ from typing import IO, Annotated, Any
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.local.home import ClusterNode, Home
-from node.command.local.link_files import LinkFiles
 from node.common.text.printable import printable
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.local.link_files import LinkFiles
 
 LINES = 100
 POLL_S = 0.2

@@ -5,11 +5,11 @@ from pydantic import ValidationError
 
 from node.access.records import ACCESS_REPOSITORY
 from node.client.errors import CommandError
-from node.command.local import processes
-from node.command.local.home import Cluster
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import plain
+from node.deploy.local import processes
+from node.deploy.local.home import Cluster
 from node.ports.errors import JournalRefused
 from node.storage.journal.startup.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
 from node.storage.journal.startup.migration_settings import STAYS_OPEN, journal_format, keep_open

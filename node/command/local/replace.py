@@ -13,14 +13,15 @@ from dataclasses import replace
 from typing import Any
 
 from node.client.errors import CommandError, Exit
-from node.command.local import brokers, grow, processes, regions, shared_keys, up
-from node.command.local.folders import is_lost, newest_list
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
-from node.command.local.init import settings_toml
-from node.command.local.settings_file import set_members
+from node.command.local import up
 from node.command.output import Output
 from node.common.text.files import read_text, read_toml
 from node.crypto.keys import public_text, read_private, write_private
+from node.deploy.local import brokers, grow, processes, regions, shared_keys
+from node.deploy.local.folders import is_lost, newest_list
+from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
+from node.deploy.local.init import settings_toml
+from node.deploy.local.settings_file import set_members
 from node.storage.files import write_private_text
 
 Member = dict[str, Any]

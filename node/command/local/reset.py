@@ -13,13 +13,13 @@ from typing import Annotated
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.local import processes
 from node.command.local.down import STOP_TIMEOUT_S
-from node.command.local.home import ClusterNode, Home
-from node.command.machine_node import MachineNode, as_owner_of
 from node.command.output import Output
-from node.command.setup import service
 from node.common.text.files import read_toml
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.machine_node import MachineNode, as_owner_of
+from node.deploy.setup import service
 from node.storage.reset import FORMER, request_reset
 
 

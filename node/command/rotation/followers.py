@@ -12,8 +12,8 @@ from node.client.errors import CommandError
 from node.client.records import records
 from node.client.rest import NodeSilent, first_alive
 from node.command.hooks.webhooks import listed
-from node.command.rotation.holders import Survey
 from node.crypto.shared_keys import Kind, SharedKey
+from node.deploy.rotation.holders import Survey
 from node.hooks.backlog import id_of
 from node.hooks.signatures import secret_of
 

@@ -13,15 +13,15 @@ from typing import Annotated
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.local.home import Home
 from node.command.options import Confirm, Consent, From, OwnedHome
 from node.command.output import Output
 from node.command.rotation import followers
-from node.command.rotation.holders import survey
-from node.command.rotation.progress import TITLES, KeyState
 from node.crypto.keys import KeyRefused
 from node.crypto.shared_keys import KeyChange, Kind, SharedKey, new_key
 from node.crypto.tls import POLL_S
+from node.deploy.local.home import Home
+from node.deploy.rotation.holders import survey
+from node.deploy.rotation.progress import TITLES, KeyState
 
 Keys = tuple[SharedKey, ...]
 

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import msgspec
 
-from node.command.local.home import Home
 from node.command.schedule.job import perform
+from node.deploy.local.home import Home
 from node.ports.backups import BackupJob
 
 

@@ -6,11 +6,11 @@ from pathlib import Path
 
 from node.backup import OWN_NAMES, Destination, writing
 from node.client.errors import CommandError, Exit
-from node.command.machine_node import MachineNode, as_owner_of
 from node.command.output import Output
-from node.command.setup import service
 from node.command.setup.machine import check_others_ready, restart
 from node.common.text.wording import some
+from node.deploy.machine_node import MachineNode, as_owner_of
+from node.deploy.setup import service
 
 SANDBOX = """\
 # Made by gitquorum schedule-backup, which replaces this file when it is run again.

@@ -43,8 +43,6 @@ from node.client.schedules import (
 from node.client.writes import redone
 from node.command.backup.destination import StoreOptions, destination_of
 from node.command.backup.machine import disk_warning
-from node.command.local.home import ClusterNode, Home
-from node.command.machine_node import MachineNode
 from node.command.options import Confirm, Consent, From
 from node.command.output import Output, facts
 from node.command.schedule import timer
@@ -54,9 +52,11 @@ from node.command.schedule.options import PlanOptions, given_options, what_is_ke
 from node.command.schedule.reach import reach
 from node.command.schedule.removals import deletions, dropped_retention, dropped_settings
 from node.command.schedule.waiting import await_results
-from node.command.setup import service
 from node.command.setup.machine import DryRun, machine_of, show_first
 from node.common.platform.installation import BACKUP
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.machine_node import MachineNode
+from node.deploy.setup import service
 from node.protocol.features import Feature
 
 

@@ -8,11 +8,11 @@ from pathlib import Path
 
 from node.backup import Keep, reading
 from node.command.backup.machine import save_schedule
-from node.command.deploy.machines import PROGRAM, UNITS
-from node.command.machine_node import MachineNode, as_owner_of, system_path
-from node.command.setup import service
 from node.common.platform.installation import BACKUP
 from node.common.platform.operator_files import SCHEDULE, BackupSchedule, read_schedule
+from node.deploy.machine_node import MachineNode, as_owner_of, system_path
+from node.deploy.machines import PROGRAM, UNITS
+from node.deploy.setup import service
 
 SERVICE_UNIT = """\
 # Made by gitquorum schedule-backup, which replaces this file when it is run again.

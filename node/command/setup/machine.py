@@ -9,13 +9,13 @@ import typer
 from node.access.removals import Removal
 from node.client.errors import CommandError, Exit
 from node.command.cluster.status import node_statuses
-from node.command.machine_node import MachineNode, as_owner_of
 from node.command.options import From
 from node.command.output import Output
 from node.command.own_folder import use_folder
 from node.command.previews import review
-from node.command.setup import folder, service
-from node.command.setup.waiting import wait_until_ready
+from node.deploy.machine_node import MachineNode, as_owner_of
+from node.deploy.setup import folder, service
+from node.deploy.setup.waiting import wait_until_ready
 
 DryRun = Annotated[bool, typer.Option("--dry-run", help="List the steps, but change nothing.")]
 

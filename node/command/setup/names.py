@@ -13,8 +13,6 @@ from cryptography import x509
 from node.client.errors import CommandError, Exit
 from node.client.rest import NodeSilent, get
 from node.command.local import authority
-from node.command.local.settings_file import set_values
-from node.command.machine_node import as_owner_of
 from node.command.options import Confirm
 from node.command.output import Output
 from node.command.setup.machine import DryRun, Machine, check_others_ready, restart, show_first
@@ -27,6 +25,8 @@ from node.crypto.authority import names_in, read_certificates
 from node.crypto.certificates import OTHER_CA
 from node.crypto.key_files import locked
 from node.crypto.tls import CertificateRefused, ServerCertificate
+from node.deploy.local.settings_file import set_values
+from node.deploy.machine_node import as_owner_of
 from node.storage.files import fsync, write_private_text
 
 # These are the names that certbot uses.

@@ -21,14 +21,14 @@ from node.client.records import owner_name
 from node.client.times import HELP
 from node.client.urls import is_loopback, node_url
 from node.command.deploy.join import read_invitation
-from node.command.local.init import check_name
 from node.command.options import From, StoreOptions
-from node.command.setup.saved_settings import Service, for_restore
 from node.common.text.files import read_first_line
 from node.config import Member
 from node.crypto.broker_tls import broker_ca
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import KeyRefused
+from node.deploy.local.init import check_name
+from node.deploy.setup.saved_settings import Service, for_restore
 from node.protocol.model.ids import NodeId
 
 FOUNDER = NodeId("node-1")

@@ -21,14 +21,10 @@ from node.client.errors import CommandError, Exit
 from node.client.restoration import awaits_takeover, record_restoration
 from node.client.times import given_time
 from node.command.backup.machine import shared_by
-from node.command.deploy.machines import UNIT_FILE, UNITS
-from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.options import Confirm, From
 from node.command.output import Output
 from node.command.own_folder import use_folder
-from node.command.setup import folder, former, restoring, service
-from node.command.setup.checks import check_machine
-from node.command.setup.folder import Record
+from node.command.setup import restoring
 from node.command.setup.machine import show_first
 from node.command.setup.plan import (
     Founding,
@@ -39,8 +35,13 @@ from node.command.setup.plan import (
     with_broker_password,
 )
 from node.command.setup.summary import summarize
-from node.command.setup.waiting import wait_for_node
 from node.common.text.shell import quoted
+from node.deploy.machine_node import MachineNode, as_owner_of, system_path
+from node.deploy.machines import UNIT_FILE, UNITS
+from node.deploy.setup import folder, former, service
+from node.deploy.setup.checks import check_machine
+from node.deploy.setup.folder import Record
+from node.deploy.setup.waiting import wait_for_node
 from node.storage.reset import FORMER
 
 

@@ -17,12 +17,12 @@ from node.client.trust import fingerprint_of
 from node.command.access import tokens
 from node.command.cluster.nodes import survey
 from node.command.local import authority
-from node.command.local.home import ClusterNode
 from node.command.output import Output
-from node.command.setup.folder import Record
 from node.command.setup.restoring import Invited
 from node.common.platform.installation import NODE_FOLDER
 from node.crypto.authority import read_authorities, read_certificates
+from node.deploy.local.home import ClusterNode
+from node.deploy.setup.folder import Record
 from node.storage.reset import FORMER
 
 EXAMPLE = "web"

@@ -7,13 +7,13 @@ from typing import Annotated
 import typer
 
 from node.client.errors import CommandError, Exit
-from node.command.deploy.machines import PROGRAM
-from node.command.machine_node import MachineNode, as_owner_of, system_path
 from node.command.options import Apply
 from node.command.output import Output
 from node.command.own_folder import use_folder
-from node.command.setup import former, service
 from node.common.platform.operator_files import SCHEDULE
+from node.deploy.machine_node import MachineNode, as_owner_of, system_path
+from node.deploy.machines import PROGRAM
+from node.deploy.setup import former, service
 from node.storage.volumes import remove_node_folder
 
 LINK = "/usr/local/bin/gitquorum"

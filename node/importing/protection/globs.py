@@ -1,4 +1,5 @@
-"""Translates the source's patterns of refs into this cluster's (``access/protection/ref_patterns.py``)."""
+"""Translates the source's patterns of refs into this cluster's
+(``access/protection/ref_patterns.py``)."""
 
 import re
 from collections.abc import Collection, Iterator, Sequence

@@ -16,8 +16,8 @@ depends on the issuer:
 
 Whoever controls the browser can remove ``max_age`` from the request, and some issuers then omit
 ``auth_time``. So the weaker proof is refused for an issuer that advertises the claim, or has sent
-it to this cluster (``service/sign_in/auth_time.py``). An issuer that sends it only on request, and does not
-advertise it, is recognized only after the first confirmation.
+it to this cluster (``service/sign_in/auth_time.py``). An issuer that sends it only on request, and
+does not advertise it, is recognized only after the first confirmation.
 """
 
 import asyncio

@@ -1,4 +1,5 @@
-"""Verifies company and CI logins (``access/credentials/logins.py``), and loads their issuers' signing keys.
+"""Verifies company and CI logins (``access/credentials/logins.py``), and loads their issuers'
+signing keys.
 
 The node contacts only the issuer URLs in ``node.toml``, and the URLs that those issuers publish. If
 it lacks the keys, it reports that it cannot verify the login instead of refusing it, because git

@@ -1,7 +1,8 @@
 """Removes job tokens long after they have expired. One responsive node does this.
 
-A new token removes its holder's expired ones (``access/credentials/new_tokens.py``), so this finds only what a
-holder's last jobs have left. Tokens with a lifetime in days stay, so that people can rotate them.
+A new token removes its holder's expired ones (``access/credentials/new_tokens.py``), so this finds
+only what a holder's last jobs have left. Tokens with a lifetime in days stay, so that people can
+rotate them.
 """
 
 import asyncio

@@ -19,7 +19,7 @@ import pytest
 import urllib3
 
 from node.client.rest import request
-from node.command.local.sockets import connects, free_ports
+from node.deploy.local.sockets import connects, free_ports
 from node.storage.git.process import version_of
 from tests import ROOT
 from tests.support.cluster.backend import _running

@@ -8,7 +8,7 @@ from contextlib import closing
 import pytest
 
 from node.command.credential_store import CredentialStore
-from node.command.drill.push import ZERO, commit
+from node.diagnose.drill.push import ZERO, commit
 from tests.longruns.private_pages import PUBLIC, cluster_with_receiver, watch
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.visitor import Browser

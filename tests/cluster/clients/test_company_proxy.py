@@ -15,7 +15,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from node.client.errors import Exit
-from node.command.local.home import BrokerChoice, Cluster, Home
+from node.deploy.local.home import BrokerChoice, Cluster, Home
 from tests.longruns.mirrors.proxy import relay
 from tests.support.cluster.machines import Machines
 from tests.support.fakes.canned_server import Server, answering

@@ -15,7 +15,7 @@ import pytest
 
 from node.client.errors import Exit
 from node.client.rest import request
-from node.command.local.home import METRICS_ABOVE
+from node.deploy.local.home import METRICS_ABOVE
 from tests import ROOT
 from tests.support.cluster.harness import NODES, UP_TIMEOUT_S, Cluster, Ran, Work, free_port_range
 from tests.support.waiting import wait

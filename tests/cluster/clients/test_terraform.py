@@ -10,8 +10,8 @@ import pytest
 from githubkit.webhooks import verify
 
 from node.client.rest import request
-from node.command.local import git_credentials
-from node.command.local.home import Home
+from node.deploy.local import git_credentials
+from node.deploy.local.home import Home
 from tests import ROOT
 from tests.support.cluster.harness import UP_TIMEOUT_S, Cluster, free_port_range
 from tests.support.fakes.hooks import HttpReceiver

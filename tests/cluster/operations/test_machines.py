@@ -15,7 +15,7 @@ from node.client.errors import CommandError
 from node.client.rest import request
 from node.command.cluster.status import status
 from node.command.integrity.verify import verify
-from node.command.local.home import Home
+from node.deploy.local.home import Home
 from node.membership.vouchers import FORGOTTEN
 from node.storage.node_list import DiskFolder, load_nodes
 from tests.support.cluster.harness import git

@@ -12,9 +12,9 @@ from node.client.rest import acting_with
 from node.client.trust import trusting
 from node.command.cluster import nodes
 from node.command.credential_store import CredentialStore
-from node.command.deploy.machines import init_machines
-from node.command.local import sockets
-from node.command.local.home import Home
+from node.deploy.local import sockets
+from node.deploy.local.home import Home
+from node.deploy.machines import init_machines
 from tests.support.cluster.harness import Cluster, free_port_range
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait

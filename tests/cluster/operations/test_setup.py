@@ -17,9 +17,10 @@ import pytest
 
 from node.client.sending.local import LocalRepository
 from node.command.deploy import join
-from node.command.machine_node import as_owner_of
-from node.command.setup import service, summary, waiting
+from node.command.setup import summary
 from node.common.platform.operator_files import SAVED
+from node.deploy.machine_node import as_owner_of
+from node.deploy.setup import service, waiting
 from node.protocol.model.object_format import ObjectFormat
 from tests.support.backup_bucket import backup_bucket
 from tests.support.cluster.harness import git

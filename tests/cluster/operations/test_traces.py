@@ -5,7 +5,7 @@ from contextlib import closing
 
 import pytest
 
-from node.command.drill.push import ZERO, Client, Fate, commit
+from node.diagnose.drill.push import ZERO, Client, Fate, commit
 from node.telemetry.spans import trace_id
 from tests.support.cluster.harness import Cluster, Work
 from tests.support.cluster.scraping import scraped

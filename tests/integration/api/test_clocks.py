@@ -8,8 +8,8 @@ import pytest
 
 from node.access.rules import UNDECIDED_EXPIRY
 from node.checks.clocks import clocks_agree
-from node.command.doctor.network import identities
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor.network import identities
 from node.protocol.model.times import END_MS, Now
 from node.service.access import authorizer
 from node.service.records.access_edits import TokenRequest

@@ -17,7 +17,7 @@ from api.forwarding import upstream
 from api.git.pkt import FLUSH_PKT, pkt
 from api.lfs.call import MEDIA_TYPE
 from node.access.credentials import operators
-from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.protocol.messages import History
 from node.service import routing
 from node.service.access import authorizer as access

@@ -17,9 +17,9 @@ import pytest
 
 from node.access.records import ACCESS_REPOSITORY
 from node.command.audit import audit
-from node.command.audit.proof import Proofs
-from node.command.integrity.journals import reading
 from node.common.period import Period
+from node.diagnose.audit.proof import Proofs
+from node.diagnose.journals import reading
 from node.maintenance.repair import backfill
 from node.peers.peers import Peers
 from node.ports.errors import NoAnswer

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
+from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from node.replica.host import ReplicaHost
 from node.service.write.push import Pushes
 from node.service.write.repeats import Repeats

@@ -14,9 +14,9 @@ from node.backup.secrets import secrets_of, storable
 from node.catalog.backup_schedules import Plan
 from node.client.errors import Exit
 from node.command.backup.destination import destination_of
-from node.command.local.home import Home
 from node.command.options import StoreOptions
 from node.command.schedule.job import perform
+from node.deploy.local.home import Home
 from node.ports.backups import BackupJob
 from node.protocol.levels import HIGHEST
 from tests.support.backup_bucket import URL, backup_bucket

@@ -13,9 +13,9 @@ from node.client.rest import request
 from node.client.sending import pieces
 from node.command.backup.backup import backup
 from node.command.backup.restore import restore
-from node.command.doctor.incomplete import repositories_complete
-from node.command.local.home import ClusterNode
 from node.command.repo.export import export
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor.incomplete import repositories_complete
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 from tests.support.values.lfs import pointer

@@ -20,11 +20,11 @@ from node.client.rest import acting_with
 from node.command import credential_store as wallet
 from node.command.cluster.selfcheck import run_git
 from node.command.credential_store import CredentialStore
-from node.command.local import git_credentials
-from node.command.local.home import Home
-from node.command.local.init import init
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
+from node.deploy.local import git_credentials
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
 from node.protocol.model.ids import NodeId
 from node.protocol.model.times import Now
 from tests.support.exits import refused

@@ -9,8 +9,8 @@ import pytest
 from node.access.credentials import operators
 from node.client.rest import NodeAnswer, get, silence
 from node.command.cluster import status
-from node.command.doctor import network
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor import network
 from tests.support.in_process.operated import operated
 from tests.support.in_process.runtime import A
 

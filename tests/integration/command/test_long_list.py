@@ -13,7 +13,7 @@ from structlog.testing import capture_logs
 
 from node.client.rest import acting_with
 from node.command.integrity import dataloss
-from node.command.integrity.journals import copied
+from node.diagnose.journals import copied
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables.stored_refs import StoredRefs
 from node.storage.list_index import SqliteIndexFolder
@@ -116,7 +116,7 @@ async def test_every_interface_paginates_a_repository_list_stored_on_disk(
         }
         await shell.run("verify")
         assert "only the first repositories were checked" in (await shell.run("doctor --json")).out
-        monkeypatch.setattr("node.command.doctor.incomplete.REQUEST_S", 1e-6)
+        monkeypatch.setattr("node.diagnose.doctor.incomplete.REQUEST_S", 1e-6)
         assert "were checked" not in (await shell.run("doctor --all --json")).out
 
 

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 import pytest
 
 from node.client.rest import acting_with
-from node.command.doctor import leftovers
+from node.diagnose.doctor import leftovers
 from node.service.repositories import owner_renames
 from tests.support.github import Api
 from tests.support.in_process.runtime import OPERATOR

@@ -17,11 +17,11 @@ from node.checks import nodes
 from node.checks.health import disks_encrypted
 from node.client.errors import CommandError, Exit
 from node.command.commands import SECTIONS
-from node.command.doctor import machine, running, settings
 from node.command.doctor.run import doctor
 from node.command.local import faults
-from node.command.local.home import ClusterNode, Home
-from node.command.local.init import init
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.local.init import init
+from node.diagnose.doctor import machine, running, settings
 from node.ports.errors import JournalRefused
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 from tests.support.values.certificates import certify

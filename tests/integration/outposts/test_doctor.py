@@ -11,8 +11,8 @@ from node.access.credentials import operators
 from node.checks.outposts import of_outpost
 from node.client.rest import acting_with
 from node.command.cluster.status import node_status
-from node.command.doctor import outposts
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor import outposts
 from node.protocol.model.reasons import Reason
 from node.service.cluster.nodes import NodeUpdate
 from tests.support.in_process.outposts import MAIN, WEB, resolved, world

@@ -8,7 +8,7 @@ import pytest
 
 from node.access.rules import Credential
 from node.checks.clocks import clocks_agree
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
 from node.maintenance.housekeeping import history_compaction, obsolete_packs, pack_scheduler
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import History, Ping

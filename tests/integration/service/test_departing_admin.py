@@ -7,7 +7,7 @@ import re
 import pytest
 
 from node.catalog.backup_schedules import BUCKET_KEY, Plan
-from node.command.doctor import leftovers
+from node.diagnose.doctor import leftovers
 from node.protocol.levels import HIGHEST, Levels
 from tests.support.in_process.credential_probes import Company
 from tests.support.in_process.runtime import A

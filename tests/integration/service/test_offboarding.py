@@ -10,7 +10,7 @@ import pytest
 from node.access.records import Removed
 from node.access.rules import Credential
 from node.client.rest import acting_with
-from node.command.doctor.leftovers import left_behind
+from node.diagnose.doctor.leftovers import left_behind
 from node.ports.errors import Busy
 from node.protocol.model.names import RepositoryName
 from node.service.offboarding import offboarding

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local.sockets import free_ports
+from node.deploy.local.sockets import free_ports
 from node.telemetry import port, scrapes
 from node.telemetry.port import MetricsPort
 from node.telemetry.scrapes import Scrapes

@@ -20,7 +20,7 @@ from node.__main__ import main
 from node.access.packs import packed
 from node.client import rest
 from node.command.credential_store import CredentialStore
-from node.command.local import processes
+from node.deploy.local import processes
 from node.protocol.model.ids import ZERO_OID
 
 _parser = cache(typer.main.get_command)

@@ -9,7 +9,7 @@ from unittest.mock import patch
 
 import psutil
 
-from node.command.local import processes
+from node.deploy.local import processes
 from node.serve import serve
 
 _context = multiprocessing.get_context("forkserver")

@@ -13,9 +13,10 @@ from unittest.mock import patch
 
 from node.client.errors import Exit
 from node.command.credential_store import CredentialStore
-from node.command.local import processes
-from node.command.local.home import ClusterNode, Home
-from node.command.setup import service, setup
+from node.command.setup import setup
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.setup import service
 from tests.longruns.accidents.deployment import Deployment, Result, Violation
 
 

@@ -28,11 +28,12 @@ from api.git.smart_http import SmartHttp
 from api.server import middleware
 from node.client import names, rest, trust
 from node.command.cluster import waiting
-from node.command.doctor import disks
-from node.command.doctor import machine as machine_checks
-from node.command.local import account, link, processes, sockets, up
-from node.command.local.link_files import direction_name
+from node.command.local import account, link, up
 from node.crypto.keys import KeyRefused
+from node.deploy.local import processes, sockets
+from node.deploy.local.link_files import direction_name
+from node.diagnose.doctor import disks
+from node.diagnose.doctor import machine as machine_checks
 from node.ports.errors import NodeError, PeerUnreachable
 from tests.longruns.accidents.determinism import NumberedTask
 from tests.longruns.accidents.machine import Machine, serving

@@ -9,7 +9,8 @@ from unittest.mock import patch
 import pytest
 
 from node.client.errors import CommandError, Exit
-from node.command.local import grow, processes, replace
+from node.command.local import replace
+from node.deploy.local import grow, processes
 from node.maintenance.repair import backfill
 from node.maintenance.repair.sources import Unrepaired
 from node.protocol.recovery import snapshot

@@ -21,8 +21,8 @@ from pathlib import Path
 
 from broker.topology import VHOST, definitions
 from node.client.rest import NodeSilent, request
-from node.command.local.home import METRICS_ABOVE, SSH_ABOVE
-from node.command.local.rabbitmq import PrivateRabbitmq
+from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE
+from node.deploy.local.rabbitmq import PrivateRabbitmq
 from tests.longruns.mesh import istio
 from tests.longruns.mesh.envoy import Envoy
 from tests.support.cluster.harness import free_port_range, run

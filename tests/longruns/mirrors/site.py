@@ -14,8 +14,8 @@ from typing import Any
 import psutil
 
 from node.client.rest import request
-from node.command.local import processes
-from node.command.local.home import ClusterNode, Home
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode, Home
 from tests.longruns.mirrors.order import Write
 from tests.support.cluster.fork_server import COMMAND, ForkServer
 from tests.support.cluster.harness import UP_TIMEOUT_S, Ran, free_port_range, run

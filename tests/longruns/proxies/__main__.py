@@ -25,7 +25,7 @@ from threading import Event
 from urllib.parse import urlsplit
 
 from node.client.rest import NodeSilent, get, request
-from node.command.local.sockets import free_ports
+from node.deploy.local.sockets import free_ports
 from tests.longruns.proxies.client import PROTECTED, Client
 from tests.longruns.proxies.configurations import Site, running
 from tests.longruns.proxies.link import link_to

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 
 from node.client.rest import NodeSilent, request
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
 from tests.longruns.nemesis.history import ZERO
 from tests.longruns.regions.chain import Chain
 from tests.support.cluster.harness import PATIENCE_S

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 
 from node.client.rest import get
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
 from tests.support.cluster.harness import git
 from tests.support.regions.deployment import Deployment
 from tests.support.regions.git_session import GitSession

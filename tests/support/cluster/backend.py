@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from node.command.cluster.selfcheck import git_environment
-from node.command.local.sockets import connects, free_ports
+from node.deploy.local.sockets import connects, free_ports
 from tests.support.cluster.stock_git import git
 from tests.support.values.ssh import new_key
 from tests.support.waiting import wait

@@ -25,7 +25,7 @@ from node.access.protection.reporters import ReportedRights
 from node.access.records import ACCESS_REPOSITORY, SYSTEM, RepositoryRecord, encode, tag_of
 from node.catalog.repositories import decode_entry, entry_tag
 from node.client.disk_lists import ReadBlobs
-from node.command.drill.push import commit
+from node.diagnose.drill.push import commit
 from node.protocol.levels import HIGHEST
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID

@@ -184,7 +184,7 @@ def _start_node(address, startup, command, *, env, cwd, stdout, **options):
 
 def _preload(address, patches):
     from api.app import bare_app
-    from node.command.local import processes
+    from node.deploy.local import processes
     from tests.support.route_fields import sharing_route_fields
 
     commands = (

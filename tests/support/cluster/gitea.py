@@ -14,7 +14,7 @@ from typing import Any
 import urllib3
 
 from node.command.local.authority import CA, CERTIFICATE, KEY
-from node.command.local.sockets import connects, free_ports
+from node.deploy.local.sockets import connects, free_ports
 from tests.support.waiting import wait
 
 INI = """

@@ -27,9 +27,9 @@ from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import terms_of
 from node.catalog.repositories import ENTRY_PREFIX, Entry, Listing, entry_tag, stays_on_disk
 from node.client.rest import request
-from node.command.drill.push import ZERO, commit
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
+from node.diagnose.drill.push import ZERO, commit
 from node.protocol.consensus.acceptor import AcceptOp, CommitOp, PromiseOp
 from node.protocol.messages import InlinePack
 from node.protocol.model.certificate import Certificate, SignedVote, StatementKind

@@ -22,15 +22,15 @@ from typing import Any, Literal
 from node.client.rest import LOCAL, NodeSilent, acting_with, request
 from node.command.cluster.waiting import why_not_ready
 from node.command.credential_store import CredentialStore
-from node.command.drill.doubts import NodeHistory
-from node.command.drill.push import Client, Fate, Pushed
-from node.command.drill.targets import Target
-from node.command.local import brokers, docker, processes
 from node.command.local.down import down
-from node.command.local.home import Cluster, ClusterNode, Home
-from node.command.local.init import port_offset
 from node.command.local.up import READY_TIMEOUT_S, UpOptions, up
 from node.command.output import Output
+from node.deploy.local import brokers, docker, processes
+from node.deploy.local.home import Cluster, ClusterNode, Home
+from node.deploy.local.init import port_offset
+from node.diagnose.drill.doubts import NodeHistory
+from node.diagnose.drill.push import Client, Fate, Pushed
+from node.diagnose.drill.targets import Target
 from tests.support.cluster.harness import free_port_range
 from tests.support.cluster.tls_cluster import TlsCluster
 from tests.support.waiting import wait

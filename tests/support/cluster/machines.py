@@ -8,7 +8,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from node.client.rest import NodeSilent, get
-from node.command.deploy.machines import init_machines
+from node.deploy.machines import init_machines
 from tests.support.fakes.command_cluster import Recorder, base_port
 
 

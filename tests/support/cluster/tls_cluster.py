@@ -13,8 +13,9 @@ from typing import Any
 
 import urllib3
 
-from node.command.local import authority, processes
-from node.command.local.home import SSH_ABOVE, ClusterNode
+from node.command.local import authority
+from node.deploy.local import processes
+from node.deploy.local.home import SSH_ABOVE, ClusterNode
 from tests.support.cluster.harness import free_port_range
 from tests.support.waiting import wait
 

@@ -14,12 +14,13 @@ from unittest.mock import patch
 
 from node.client.rest import acting_with, get, request
 from node.command.credential_store import CredentialStore
-from node.command.local import git_credentials, link, processes
+from node.command.local import link
 from node.command.local.down import down
-from node.command.local.home import ClusterNode, Home
-from node.command.local.init import init
 from node.command.local.up import UpOptions, up
 from node.command.output import Output
+from node.deploy.local import git_credentials, processes
+from node.deploy.local.home import ClusterNode, Home
+from node.deploy.local.init import init
 from tests.support.cluster.harness import PATIENCE_S, UP_TIMEOUT_S, Ran, free_port_range, run
 from tests.support.cluster.lab import Lab
 from tests.support.cluster.wall_clock import WALL_CLOCK, compiler

@@ -4,8 +4,8 @@ import pytest
 
 from node.client.errors import CommandError, Exit
 from node.command.backup.machine import keys_at
-from node.command.local.home import Home
-from node.command.local.init import init
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
 
 
 def test_a_local_cluster_is_told_to_omit_the_option(tmp_path):

@@ -11,9 +11,9 @@ import pytest
 
 from node.client.errors import CommandError
 from node.command.integrity import dataloss as command
-from node.command.integrity import journals
 from node.command.integrity.dataloss import Holding, Source, _read, _read_refs, _repository
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose import journals
 from node.ports.errors import JournalDamaged
 from node.protocol.model.ids import RepoId
 from node.protocol.model.quorum import VoterSet

@@ -12,8 +12,8 @@ import pytest
 
 from node.__main__ import main
 from node.client.errors import Exit
-from node.command.local.home import Home
-from node.command.local.init import init
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
 from tests.support.fakes.canned_server import Server, answering
 
 

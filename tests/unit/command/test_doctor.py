@@ -6,10 +6,10 @@ import json
 import pytest
 
 from node.__main__ import main
-from node.command.doctor.webhooks import same_hooks
-from node.command.local.home import Home
-from node.command.local.init import init
 from node.crypto.hook_keys import fingerprint
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
+from node.diagnose.doctor.webhooks import same_hooks
 from tests.support.fakes.canned_server import Server, answering
 
 HEALTH = {"status": "ok", "write_ready": True, "cluster": "test", "node_id": "node-1"}

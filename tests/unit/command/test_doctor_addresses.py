@@ -1,8 +1,8 @@
 """Tests the commands that ``doctor`` prints for nodes that have moved."""
 
 from node.client.rest import NodeAnswer, NodeSilent
-from node.command.doctor import network
-from node.command.local.home import ClusterNode, Home
+from node.deploy.local.home import ClusterNode, Home
+from node.diagnose.doctor import network
 
 OLD = "http://127.0.0.1:3002"
 NEW = "http://127.0.0.1:4002"

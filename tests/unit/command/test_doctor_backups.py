@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from node.catalog.backup_schedules import DAY_MS, HOUR_MS, Plan, Results, Schedule, ScheduledRun
 from node.checks.backups import scheduled_backups
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
 from node.service.backups.report import report
 
 NOW_MS = 20_000 * DAY_MS

@@ -4,7 +4,7 @@ from collections import namedtuple
 
 from node.checks.expiries import SHOWN
 from node.client.rest import NodeAnswer
-from node.command.doctor import expiries
+from node.diagnose.doctor import expiries
 
 Node = namedtuple("Node", "id url")
 

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.doctor.founding import one_cluster
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor.founding import one_cluster
 
 OLD = "a" * 16
 NEW = "b" * 16

@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 from node.client.rest import NodeAnswer
-from node.command.doctor import rates
-from node.command.doctor.links import LinkTests
-from node.command.local.home import ClusterNode
+from node.deploy.local.home import ClusterNode
+from node.diagnose.doctor import rates
+from node.diagnose.doctor.links import LinkTests
 
 NAMES = ("a", "b", "c")
 SOUND = {"lookup_s": 0.01, "small": "ok", "large_out": "ok", "large_in": "ok"}

@@ -4,9 +4,9 @@ import asyncio
 import pwd
 from types import SimpleNamespace
 
-from node.command.doctor.ssh import _handshake
-from node.command.local.home import Home
 from node.command.options import _url_for_clients
+from node.deploy.local.home import Home
+from node.diagnose.doctor.ssh import _handshake
 from tests.support.cluster.harness import free_port_range
 
 POD = "http://git-0.git-nodes.dev.svc:3001"

@@ -20,8 +20,8 @@ from node.client.errors import CommandError
 from node.command.backup.verify import verify
 from node.command.integrity import dataloss
 from node.command.integrity.dataloss import Holding, Source
-from node.command.local.home import ClusterNode
 from node.command.output import Output, json_pieces
+from node.deploy.local.home import ClusterNode
 from node.protocol.model.refs import Ref, RefTable
 from node.protocol.recovery.catch_up import HistoryRefused
 from tests.support.values.backup import NAME, SIGNERS, snapshot

@@ -11,10 +11,10 @@ import pytest
 from node.__main__ import main
 from node.client.errors import Exit
 from node.command import platforms
-from node.command.local.home import FOLDER, Home
 from node.command.local.up import _program
 from node.common.platform.locks import holding
 from node.common.text.shell import quoted
+from node.deploy.local.home import FOLDER, Home
 from tests.support.commands import entries
 
 

@@ -11,9 +11,9 @@ import pytest
 from node.client import rest, writes
 from node.client.errors import CommandError, Exit
 from node.command.cluster import transactions
-from node.command.local.sockets import free_ports
 from node.command.repo import deletion
 from node.command.repo import repositories as repos
+from node.deploy.local.sockets import free_ports
 from tests.support.exits import refused
 from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder

@@ -23,19 +23,20 @@ from node.__main__ import main
 from node.catalog.nodes import NodeRecord
 from node.client.errors import Exit
 from node.client.rest import NodeAnswer, NodeSilent
-from node.command.deploy.compose import FOLDER
-from node.command.deploy.helm import init_helm
-from node.command.deploy.machines import init_machines
-from node.command.doctor.rotation import shared_keys as check_keys
-from node.command.local import authority, shared_keys
-from node.command.local.home import Home
-from node.command.local.init import init
+from node.command.local import authority
 from node.command.rotation.rotate import Rotation
 from node.config import Config
 from node.crypto.hook_keys import HookKeys, decrypt_secret, encrypt_secret
 from node.crypto.key_exchange import KeyAnswer, KeyRequest
 from node.crypto.keys import KeyRefused, Keyring, public_text, read_private
 from node.crypto.shared_keys import KINDS, KeyChange, KeyFiles, new_key
+from node.deploy.compose import FOLDER
+from node.deploy.helm import init_helm
+from node.deploy.local import shared_keys
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
+from node.deploy.machines import init_machines
+from node.diagnose.doctor.rotation import shared_keys as check_keys
 from node.membership.welcome import welcome
 from node.peers.nodes import Nodes
 from node.service.cluster.shared_keys import SharedKeyService
@@ -72,7 +73,7 @@ class Machines:
         by_path = {config.private_key.parent: config for config in self.configs.values()}
         # Parsing the file is slow.
         monkeypatch.setattr(Config, "from_file", lambda path: by_path[path.parent])
-        monkeypatch.setattr("node.command.rotation.holders.request", self.request)
+        monkeypatch.setattr("node.deploy.rotation.holders.request", self.request)
 
     def exchange(self, number, question):
         config = self.configs[number]
@@ -142,7 +143,7 @@ def no_node(*_, **__):
 @pytest.fixture(autouse=True)
 def _without_network(monkeypatch):
     monkeypatch.setattr("node.command.rotation.rotate.POLL_S", 0)
-    monkeypatch.setattr("node.command.rotation.holders.request", no_node)
+    monkeypatch.setattr("node.deploy.rotation.holders.request", no_node)
     monkeypatch.setattr("node.command.rotation.followers.first_alive", no_node)
     monkeypatch.setattr(os, "fsync", lambda _: None)
 

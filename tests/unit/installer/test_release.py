@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from node.command.deploy.machines import init_machines
 from node.command.output import Output
+from node.deploy.machines import init_machines
 from node.protocol.levels import HIGHEST
 from node.storage.journal.schema import open_database
 from tools.installer import build

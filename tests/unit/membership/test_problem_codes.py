@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import pytest
 
 from api.rest.operations.nodes import _node
-from node.command.doctor.recovery import _moves
+from node.diagnose.doctor.recovery import _moves
 from node.peers.breaker import FAILURES_MAX
 from node.ports.errors import NotAMember, PeerRefused
 from node.protocol.messages import Ping, Query

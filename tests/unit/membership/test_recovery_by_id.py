@@ -10,7 +10,7 @@ import pytest
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.node_edits import NodeChangeRefused
 from node.catalog.recovery_edits import may_succeed, successor_id
-from node.command.doctor import recovery as doctor_recovery
+from node.diagnose.doctor import recovery as doctor_recovery
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.quorum_loss import successor, survey

@@ -8,14 +8,14 @@ import pytest
 from node.__main__ import main
 from node.client.errors import CommandError, Exit
 from node.command.access import keys, transfer
-from node.command.local import shared_keys
-from node.command.local.home import Home
-from node.command.local.init import init, set_transport
 from node.common.text.files import InvalidFile, decode, read_toml
 from node.config import Config
 from node.crypto.host_keys import read_host_keys
 from node.crypto.keys import public_text, read_hook_key, read_private
 from node.crypto.tls import ServerCertificate
+from node.deploy.local import shared_keys
+from node.deploy.local.home import Home
+from node.deploy.local.init import init, set_transport
 from tests.support.fakes.access_node import AccessNode
 from tests.support.fakes.canned_server import answering
 from tests.support.fakes.command_cluster import Recorder

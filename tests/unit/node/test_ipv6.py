@@ -6,9 +6,9 @@ import socket
 import pytest
 
 from broker.connection import address_of
-from node.command.deploy.machines import listen_host
-from node.command.observability.receiver import receiver_of
 from node.common.text.hosts import is_loopback_host, network_of
+from node.deploy.machines import listen_host
+from node.deploy.observability.receiver import receiver_of
 from node.net.listeners import open_listener
 from tests.support.fakes.service import make_config
 

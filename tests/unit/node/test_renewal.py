@@ -11,9 +11,7 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from structlog.testing import capture_logs
 
 from node.__main__ import main
-from node.command.doctor.settings import node_configuration
 from node.command.local import authority
-from node.command.local.home import Home
 from node.crypto import key_files, tls
 from node.crypto.authority import (
     AUTHORITY_DAYS,
@@ -28,6 +26,8 @@ from node.crypto.keys import KeyRefused
 from node.crypto.renewal import renew_if_due, repair_pair
 from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.crypto.validity import Validity
+from node.deploy.local.home import Home
+from node.diagnose.doctor.settings import node_configuration
 from node.maintenance.housekeeping.certificate_renewal import CHECK_S
 from node.protocol.model.times import END_MS, Now
 from tests.support.fakes.fakes import LoopClock

@@ -12,7 +12,7 @@ from node.access.entries import PART_PREFIX
 from node.access.log import concerns
 from node.access.records import ACCESS_REPOSITORY, RecordRefused, for_logs
 from node.access.rules import Credential, Right, Ruling
-from node.command.audit.rights import Rights
+from node.diagnose.audit.rights import Rights
 from node.ports.errors import AccessRefused, Busy
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.model.names import RepositoryName

@@ -11,8 +11,8 @@ import pytest
 
 from node.access.credentials import sessions
 from node.access.records import RecordRefused
-from node.command.local.init import settings_toml
 from node.config import Issuer
+from node.deploy.local.init import settings_toml
 from node.protocol.model.names import RepositoryName
 from node.service.access import code_flow
 from node.service.read.reads import Consistency

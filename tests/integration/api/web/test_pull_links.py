@@ -5,7 +5,7 @@ import re
 import pytest
 
 from api.git.pkt import FLUSH_PKT, pkt
-from node.command.drill.push import ZERO
+from node.diagnose.drill.push import ZERO
 from node.ports.objects import EMPTY_PACK
 from node.service.pulls.advice import Advice
 from tests.support.asgi import ask

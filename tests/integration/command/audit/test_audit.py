@@ -17,11 +17,11 @@ from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
 from node.command.audit.audit import patiently, records_of
-from node.command.audit.history import History
-from node.command.audit.proof import Proofs
 from node.command.audit.writers import Csv, Json, Text
-from node.command.integrity.journals import reading
 from node.common.period import Period
+from node.diagnose.audit.history import History
+from node.diagnose.audit.proof import Proofs
+from node.diagnose.journals import reading
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
 from node.storage.journal.journal import SqliteJournal

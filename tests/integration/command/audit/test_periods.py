@@ -13,10 +13,10 @@ from node.access import parts
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.command.audit import audit
-from node.command.audit.history import History
 from node.command.audit.writers import Json
-from node.command.integrity.journals import reading
 from node.common.period import Period
+from node.diagnose.audit.history import History
+from node.diagnose.journals import reading
 from node.storage.journal import inspection
 from node.storage.journal.journal import SqliteJournal
 from node.storage.journal.tables import dated

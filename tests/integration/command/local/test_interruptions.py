@@ -13,16 +13,17 @@ from node.catalog.nodes import NodeList, NodeRecord
 from node.client.errors import CommandError
 from node.command.cluster import nodes
 from node.command.deploy import join
-from node.command.deploy.compose import FOLDER, ComposeOptions, init_compose
-from node.command.local import brokers, git_credentials, grow, link, processes, shared_keys, sockets
+from node.command.local import link
 from node.command.local.down import down
-from node.command.local.home import Home
-from node.command.local.init import init
 from node.command.local.up import UpOptions, up
-from node.command.observability.programs import for_prometheus
 from node.common.text.files import read_toml
 from node.crypto.invitations import InvitationText, Welcome
 from node.crypto.keys import Keyring, public_text, read_private
+from node.deploy.compose import FOLDER, ComposeOptions, init_compose
+from node.deploy.local import brokers, git_credentials, grow, processes, shared_keys, sockets
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
+from node.deploy.observability.programs import for_prometheus
 from node.storage.node_list import DiskFolder
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 from tests.support.in_process.runtime import config_of

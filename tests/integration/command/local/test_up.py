@@ -11,10 +11,11 @@ import pytest
 
 from node.client.errors import CommandError, Exit
 from node.command.cluster.status import _versions_table, status
-from node.command.local import faults, grow, processes
+from node.command.local import faults
 from node.command.local.down import down
-from node.command.local.home import Home
 from node.command.local.up import UpOptions, next_steps, up
+from node.deploy.local import grow, processes
+from node.deploy.local.home import Home
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder, base_port, fake_home
 

@@ -32,8 +32,8 @@ from pathlib import Path
 from typing import Any
 
 from node.client.rest import NodeSilent
-from node.command.drill.load import Lane
-from node.command.drill.push import ZERO, Client, Fate, Pushed, commit
+from node.diagnose.drill.load import Lane
+from node.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit
 from tests.support.cluster.harness import NODES, Cluster, git
 from tests.support.waiting import wait
 

@@ -28,7 +28,7 @@ from typing import Any
 from standardwebhooks import Webhook, WebhookVerificationError
 
 from node.client.rest import NodeSilent, request
-from node.command.drill.push import ZERO, Fate, commit
+from node.diagnose.drill.push import ZERO, Fate, commit
 from node.hooks.receivers import ANSWER_S
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.quorum import VoterSet

@@ -13,7 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, contextmanager, suppress
 
 from node.client.rest import NodeSilent, request
-from node.command.drill.push import ZERO, commit
+from node.diagnose.drill.push import ZERO, commit
 from tests.support.waiting import wait
 
 NAMES = [f"acme-ci/web-{number}" for number in range(6)]

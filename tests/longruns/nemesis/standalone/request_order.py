@@ -13,7 +13,7 @@ from contextlib import closing, contextmanager, suppress
 from itertools import count
 
 from node.client.rest import NodeSilent, request
-from node.command.drill.push import ZERO, commit
+from node.diagnose.drill.push import ZERO, commit
 from tests.support.waiting import wait
 
 NAMES = [f"acme-pr/web-{number}" for number in range(6)]

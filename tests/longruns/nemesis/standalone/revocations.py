@@ -24,8 +24,8 @@ from http.client import HTTPConnection, HTTPException
 from typing import Any
 
 from node.client.rest import NodeSilent, request
-from node.command.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
-from node.command.local import processes
+from node.deploy.local import processes
+from node.diagnose.drill.push import CAPABILITIES, ZERO, Fate, commit, meaning
 from tests.support.cluster.lab import Lab, lab
 
 PROMISED_S = 10.0

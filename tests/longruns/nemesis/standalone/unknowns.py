@@ -27,7 +27,7 @@ from contextlib import closing
 from itertools import count, cycle
 
 from node.client.rest import get
-from node.command.drill.push import ZERO, Fate, Pushed, commit
+from node.diagnose.drill.push import ZERO, Fate, Pushed, commit
 from tests.support.cluster.lab import Lab, lab
 from tests.support.waiting import wait
 

@@ -4,7 +4,7 @@ import asyncio
 
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
-from node.command.audit.cluster import list_blobs
+from node.diagnose.audit.cluster import list_blobs
 from node.protocol.model.names import RepositoryName
 from tests.support.audit import Recorded, keep, lines
 from tests.support.in_process.runtime import OPERATOR, A, InProcessCluster, simulated

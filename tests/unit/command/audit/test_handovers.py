@@ -12,14 +12,14 @@ from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.repositories import ENTRY_PREFIX
 from node.command.audit.audit import proofs_for
-from node.command.audit.cluster import list_blobs
-from node.command.audit.history import History
-from node.command.audit.proof import Proofs
 from node.command.audit.writers import Json
-from node.command.integrity.journals import reading
 from node.common import period
 from node.common.period import Period
 from node.config import Config
+from node.diagnose.audit.cluster import list_blobs
+from node.diagnose.audit.history import History
+from node.diagnose.audit.proof import Proofs
+from node.diagnose.journals import reading
 from tests.support.audit import Recorded, keep, lines, run
 from tests.support.in_process.partial_copies import Placed
 from tests.support.in_process.runtime import A, B, simulated

@@ -8,8 +8,8 @@ import pytest
 from node.access.log import blobs_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential
-from node.command.audit.cluster import list_blobs
 from node.command.audit.writers import Json, Text
+from node.diagnose.audit.cluster import list_blobs
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.service.write.command import Command

@@ -18,16 +18,16 @@ import pytest
 
 from api.git.pkt import pkt
 from node.client.errors import CommandError, Exit
-from node.command.drill import doubts as drill_doubts
 from node.command.drill import drill
-from node.command.drill import round as drill_round
-from node.command.drill.doubts import Doubts
-from node.command.drill.interrupts import Interrupts
-from node.command.drill.load import Lane
-from node.command.drill.push import ZERO, Client, Fate, Pushed, commit, meaning
-from node.command.drill.round import DrillLimits, Round, run_round
-from node.command.drill.targets import Fault, Target, why_not
-from node.command.local.home import Home
+from node.deploy.local.home import Home
+from node.diagnose.drill import doubts as drill_doubts
+from node.diagnose.drill import round as drill_round
+from node.diagnose.drill.doubts import Doubts
+from node.diagnose.drill.interrupts import Interrupts
+from node.diagnose.drill.load import Lane
+from node.diagnose.drill.push import ZERO, Client, Fate, Pushed, commit, meaning
+from node.diagnose.drill.round import DrillLimits, Round, run_round
+from node.diagnose.drill.targets import Fault, Target, why_not
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.waiting import wait

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from node.client.errors import CommandError, Exit
-from node.command.local import brokers, docker, sockets
-from node.command.local.home import BrokerChoice, Cluster, Home
-from node.command.local.init import init
-from node.command.local.rabbitmq import Endpoints, PrivateRabbitmq, RabbitmqRefused
 from node.config import Config
+from node.deploy.local import brokers, docker, sockets
+from node.deploy.local.home import BrokerChoice, Cluster, Home
+from node.deploy.local.init import init
+from node.deploy.local.rabbitmq import Endpoints, PrivateRabbitmq, RabbitmqRefused
 from tests.support.exits import refused
 from tests.support.fakes.command_cluster import Recorder
 

@@ -10,10 +10,10 @@ import pytest
 
 import node.__main__ as command
 from node.client.errors import CommandError, Exit
-from node.command.deploy.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
-from node.command.deploy.env_file import read_env
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
+from node.deploy.compose import FOLDER, IMAGE_UID, ComposeOptions, init_compose
+from node.deploy.env_file import read_env
 from node.protocol.model.ids import NodeId
 from tests.support.fakes.command_cluster import Recorder
 

@@ -13,9 +13,9 @@ from cryptography import x509
 from node import __version__
 from node.__main__ import main
 from node.client.errors import Exit
-from node.command.deploy import helm
-from node.command.deploy.machines import UNIT
 from node.crypto.keys import public_text, read_private
+from node.deploy import helm
+from node.deploy.machines import UNIT
 from tests.longruns.kubernetes.chart import CHART
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.interruptions import killed_at_each_step

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from node.client.errors import CommandError, Exit
-from node.command.local.home import Home
-from node.command.local.init import init, set_transport
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
+from node.deploy.local.home import Home
+from node.deploy.local.init import init, set_transport
 from node.protocol.model.ids import NodeId
 
 

@@ -9,13 +9,14 @@ from dataclasses import replace
 import pytest
 
 from node.client.errors import CommandError, Exit
-from node.command.local import brokers, link, processes, regions
+from node.command.local import link
 from node.command.local.down import down
-from node.command.local.home import BrokerChoice, Home
-from node.command.local.init import init
 from node.command.local.link import Selection
 from node.command.local.up import UpOptions, up
 from node.config import Config
+from node.deploy.local import brokers, processes, regions
+from node.deploy.local.home import BrokerChoice, Home
+from node.deploy.local.init import init
 from tests.support.cluster.harness import free_port_range
 from tests.support.fakes.command_cluster import Recorder
 

@@ -8,9 +8,9 @@ import pytest
 
 from node.__main__ import main
 from node.client.errors import Exit
-from node.command.local.home import Cluster, Home
-from node.command.local.init import init
 from node.command.local.logs import NodeLog
+from node.deploy.local.home import Cluster, Home
+from node.deploy.local.init import init
 
 Captured = pytest.CaptureFixture[str]
 

@@ -11,13 +11,13 @@ import pytest
 
 import node.__main__ as command
 from node.client.errors import CommandError, Exit
-from node.command.deploy import machines
-from node.command.deploy.machines import init_machines
-from node.command.doctor.machine import installed_unit
 from node.command.output import Output
 from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, public_text, read_private
+from node.deploy import machines
+from node.deploy.machines import init_machines
+from node.diagnose.doctor.machine import installed_unit
 from node.protocol.model.ids import NodeId
 from tests.support.interruptions import killed_at_each_step
 from tests.support.values.certificates import certify

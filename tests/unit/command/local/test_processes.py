@@ -10,9 +10,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from node.command.local import processes
-from node.command.local.home import ClusterNode
-from node.command.local.sockets import wait_for
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode
+from node.deploy.local.sockets import wait_for
 
 
 @pytest.fixture

@@ -1,6 +1,6 @@
 """Which rabbitmq-server a local cluster starts."""
 
-from node.command.local import rabbitmq
+from node.deploy.local import rabbitmq
 
 
 def test_the_server_on_the_path_is_preferred_to_the_distribution_package(tmp_path, monkeypatch):

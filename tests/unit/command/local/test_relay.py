@@ -7,8 +7,8 @@ from contextlib import closing, suppress
 
 import pytest
 
-from node.command.local import relay
-from node.command.local.relay import Direction, Relay
+from node.deploy.local import relay
+from node.deploy.local.relay import Direction, Relay
 
 SILENCE_S = 0.2
 

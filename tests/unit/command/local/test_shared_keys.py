@@ -5,11 +5,11 @@ from pathlib import Path
 
 import pytest
 
-from node.command.local import shared_keys
-from node.command.local.home import Home
-from node.command.local.init import init
 from node.config import Config
 from node.crypto.keys import KeyRefused, read_hook_key
+from node.deploy.local import shared_keys
+from node.deploy.local.home import Home
+from node.deploy.local.init import init
 from tests.support.fakes.service import make_config
 
 

@@ -8,9 +8,9 @@ import yaml
 
 import node.__main__ as command
 from node.client.errors import Exit
-from node.command.deploy.machines import init_machines
-from node.command.observability.files import shipped
-from node.command.observability.receiver import names_a_receiver, receiver_of
+from node.deploy.machines import init_machines
+from node.deploy.observability.files import shipped
+from node.deploy.observability.receiver import names_a_receiver, receiver_of
 from tests.support.fakes.command_cluster import Recorder
 
 HOOK = "https://example.org/alerts?key=secret"

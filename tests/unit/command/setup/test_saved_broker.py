@@ -3,8 +3,8 @@
 import pytest
 
 from broker.check import BrokerUnfit, Obstacle
-from node.command.setup import saved_services
 from node.crypto.invitations import Welcome
+from node.deploy.setup import saved_services
 
 SAVED = Welcome({"amqp_url": "amqp://git:secret@127.0.0.1:1/git"}, {})
 

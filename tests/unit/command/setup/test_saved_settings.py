@@ -6,10 +6,10 @@ import pytest
 
 from node.answers.records import ShownRecord
 from node.catalog.backup_schedules import Plan, Schedule
-from node.command.setup import saved_settings
-from node.command.setup.saved_services import saved_services
-from node.command.setup.saved_settings import Service, for_restore
 from node.config import Config
+from node.deploy.setup import saved_settings
+from node.deploy.setup.saved_services import saved_services
+from node.deploy.setup.saved_settings import Service, for_restore
 from node.membership.welcome import OWN
 from node.service.metadata.records import Asset, Release, Status
 from tests.support.fakes.s3 import bucket

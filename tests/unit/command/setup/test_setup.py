@@ -17,18 +17,19 @@ from node.backup.secrets import secrets_of
 from node.client.errors import CommandError, Exit
 from node.command import own_folder
 from node.command.backup.machine import record_good_backup, save_schedule, shared_by
-from node.command.deploy.machines import init_machines
-from node.command.doctor import disks
 from node.command.local import authority
-from node.command.local.home import Home
-from node.command.machine_node import as_owner_of
 from node.command.output import Output
 from node.command.schedule.folder import hand_over
-from node.command.setup import checks, service, setup, waiting
+from node.command.setup import setup
 from node.common.platform.operator_files import BackupSchedule, read_schedule
 from node.config import Config
 from node.crypto import tls
 from node.crypto.invitations import InvitationText
+from node.deploy.local.home import Home
+from node.deploy.machine_node import as_owner_of
+from node.deploy.machines import init_machines
+from node.deploy.setup import checks, service, waiting
+from node.diagnose.doctor import disks
 from tests.support.cluster.service_machine import IS_ROOT, UID, ServiceMachine
 from tests.support.fakes.command_cluster import base_port
 from tests.support.interruptions import killed_at_each_step

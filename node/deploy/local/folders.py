@@ -1,0 +1,24 @@
+"""Inspects the folders of a local cluster's nodes, whether or not the nodes are running."""
+
+from collections.abc import Sequence
+
+from node.catalog.nodes import NodeList
+from node.deploy.local import processes
+from node.deploy.local.home import ClusterNode
+from node.storage.node_list import load_nodes
+
+
+def is_lost(node: ClusterNode) -> bool:
+    """Whether a node of a local cluster has lost both its settings and its journal."""
+    return not (
+        node.address
+        or node.config.exists()
+        or (node.data / ".journal").exists()
+        or processes.running(node)
+    )
+
+
+def newest_list(nodes: Sequence[ClusterNode]) -> NodeList | None:
+    """Returns the newest node list found in these nodes' folders."""
+    lists = (found for node in nodes if (found := load_nodes(node.data, node.key)))
+    return max(lists, key=lambda each: each.version, default=None)

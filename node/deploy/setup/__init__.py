@@ -1,0 +1,1 @@
+"""Turns this machine into a node that runs as a service."""

@@ -1,0 +1,1 @@
+"""Examines a cluster: the checks of ``doctor``, the audit and the drill."""

@@ -1,0 +1,1 @@
+"""Reads a journal's history, and verifies the proof of each change."""

@@ -1,0 +1,1 @@
+"""Breaks a running cluster under load, and checks that no acknowledged push is lost."""
