@@ -11,7 +11,7 @@ from api.web.revisions import Rev
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import Oid
 from node.protocol.model.register import Register
-from node.pulls.commits import Assessment, Comparison, Diff, Landing, Moved, Order, Place
+from node.pulls.commits import Assessment, CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.pulls.records import Anchor
 from node.workers.pulls.jobs import PullJob, PullResult
 
@@ -34,9 +34,14 @@ class WorkerCommits:
         return (await self.land(register, base, head, diffs, None)).assessment
 
     async def land(
-        self, register: Register, base: Oid, head: Oid, diffs: Sequence[Diff], order: Order | None
+        self,
+        register: Register,
+        base: Oid,
+        head: Oid,
+        diffs: Sequence[Diff],
+        options: CommitOptions | None,
     ) -> Landing:
-        result = await self._run(register, "merge", base, head, diffs=tuple(diffs), order=order)
+        result = await self._run(register, "merge", base, head, diffs=tuple(diffs), options=options)
         assert result.landing is not None
         return result.landing
 

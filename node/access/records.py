@@ -171,6 +171,11 @@ class Protection(_Strict, frozen=True):
             )
 
     @property
+    def needs_pull_request(self) -> bool:
+        """Whether the branches move only by the merge of a pull request."""
+        return self.approvals is not None
+
+    @property
     def names(self) -> set[str]:
         """The roles that the rule lets push, force, bypass or skip review, and all accounts and
         groups that it lists."""
@@ -405,7 +410,7 @@ def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]
         yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
         yield Feature.STATUS_REPORTERS, "naming whose statuses count", names_reporters
         names_people = rule.approvers != EVERY_WRITER or rule.skip_review
-        reviews = rule.approvals is not None or names_people or rule.github_flags
+        reviews = rule.needs_pull_request or names_people or rule.github_flags
         yield Feature.PULL_REQUESTS, "requiring pull requests", reviews
 
     if isinstance(record, User):
@@ -611,7 +616,7 @@ def _check_rules(rules: Mapping[str, Protection], holder: str) -> None:
     for pattern, rule in rules.items():
         _check_pattern(pattern)
         is_for_branches = pattern == "HEAD" or pattern.startswith("refs/heads/")
-        if rule.approvals is not None and not is_for_branches:
+        if rule.needs_pull_request and not is_for_branches:
             raise ValueError(
                 f"the rule for {pattern} cannot require approvals, because pull requests move only "
                 "branches: use HEAD, or a pattern below refs/heads/"

@@ -12,10 +12,14 @@ from node.protocol.model.ids import RepoId, number_of
 from node.pulls import people
 from node.pulls.commits import Moved
 from node.pulls.records import Comment, Pull, Review, Size
-from node.pulls.requirements import Judgment, Lack
+from node.pulls.requirements import Judgment, Requirement
 
-_MERGEABLE_STATES = {Lack.CONFLICT: "dirty", Lack.DRAFT: "draft", Lack.BEHIND: "behind"}
-_WITHOUT_RESULT = (Lack.BRANCH, Lack.NOTHING_TO_MERGE, Lack.CONFLICT)
+_MERGEABLE_STATES = {
+    Requirement.CONFLICT: "dirty",
+    Requirement.DRAFT: "draft",
+    Requirement.BEHIND: "behind",
+}
+_WITHOUT_RESULT = (Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT)
 
 
 @dataclass(frozen=True, slots=True)
@@ -186,10 +190,12 @@ def _mergeability(judgment: Judgment | None) -> Json:
     unmet = judgment.unmet
     state = "clean" if judgment.is_passing else "unstable"
     return {
-        "mergeable": not any(each.lack in _WITHOUT_RESULT for each in unmet),
-        "mergeable_state": _MERGEABLE_STATES.get(unmet[0].lack, "blocked") if unmet else state,
+        "mergeable": not any(each.requirement in _WITHOUT_RESULT for each in unmet),
+        "mergeable_state": _MERGEABLE_STATES.get(unmet[0].requirement, "blocked")
+        if unmet
+        else state,
         "unmet_requirements": [
-            {"kind": each.lack.value, "message": f"{each.reason}."} for each in unmet
+            {"kind": each.requirement.value, "message": f"{each.reason}."} for each in unmet
         ],
     }
 

@@ -42,12 +42,12 @@ class Assessment(Struct, frozen=True):
     """Those of ``equal`` that do not list every path that the merge changes."""
     outgrown: tuple[Diff, ...] = ()
     """Those of ``equal`` whose reviewers could not read all that is in the commits that land. Those
-    are the head's commits, unless an ``Order`` makes others."""
+    are the head's commits, unless ``CommitOptions`` ask for others."""
     gone: tuple[Diff, ...] = ()
     """The given diffs whose commits garbage collection has removed."""
 
 
-class Order(Struct, frozen=True):
+class CommitOptions(Struct, frozen=True):
     """How to make the commits that land."""
 
     method: Method
@@ -100,7 +100,12 @@ class Commits(Protocol):
     ) -> Assessment: ...
 
     async def land(
-        self, register: Register, base: Oid, head: Oid, diffs: Sequence[Diff], order: Order
+        self,
+        register: Register,
+        base: Oid,
+        head: Oid,
+        diffs: Sequence[Diff],
+        options: CommitOptions,
     ) -> Landing: ...
 
     async def anchor(

@@ -4,23 +4,25 @@ from typing import Literal
 
 from node.access.state import AccessState
 from node.pulls.records import Pull
-from node.pulls.requirements import Case, Judgment, Lack, standing_verdicts
+from node.pulls.requirements import Judgment, MergeFacts, Requirement, standing_verdicts
 
 Decision = Literal["approved", "changes_requested", "review_required"]
 
 
 def review_decision(
-    access: AccessState, pull: Pull, judged: tuple[Case, Judgment] | None = None
+    access: AccessState, pull: Pull, judged: tuple[MergeFacts, Judgment] | None = None
 ) -> Decision | None:
     """Only an approval that counts makes a request approved. A closed one is not ``judged``."""
     if any(each.verdict == "changes_requested" for each in standing_verdicts(access, pull)):
         return "changes_requested"
     if judged is None:
         return "approved" if pull.evidence and pull.evidence.is_approved else None
-    case, judgment = judged
-    if judgment.is_exempt or any(each.lack is Lack.APPROVALS for each in judgment.unmet):
+    facts, judgment = judged
+    if judgment.is_exempt or any(
+        each.requirement is Requirement.APPROVALS for each in judgment.unmet
+    ):
         return "review_required"
     if judgment.approvers:
         return "approved"
     # With a conflict, there is no result to approve, and the approvals are not judged.
-    return "review_required" if any(rule.protection.approvals for rule in case.rules) else None
+    return "review_required" if any(rule.protection.approvals for rule in facts.rules) else None

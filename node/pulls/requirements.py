@@ -23,7 +23,7 @@ from node.pulls.commits import Assessment, Diff
 from node.pulls.records import Pull, Review
 
 
-class Lack(Enum):
+class Requirement(Enum):
     """The kind of an unmet requirement. The most basic kinds come first."""
 
     CLOSED = "closed"
@@ -40,7 +40,7 @@ class Lack(Enum):
 
 
 class Unmet(NamedTuple):
-    lack: Lack
+    requirement: Requirement
     reason: str
     """What is missing, and what to do."""
     brief: str = ""
@@ -48,7 +48,7 @@ class Unmet(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class Case:
+class MergeFacts:
     """Everything on which the judgment of a request depends, except the rights."""
 
     repository: RepoId
@@ -81,26 +81,28 @@ class Judgment(NamedTuple):
     is_exempt: bool = False
     """Whether approvals are missing that this client may do without."""
     is_passing: bool = True
-    """As in ``Case``. A status that no rule requires does not block the merge."""
+    """As in ``MergeFacts``. A status that no rule requires does not block the merge."""
 
 
-def judge(access: AccessState, who: Who, case: Case) -> Judgment:
+def judge(access: AccessState, who: Who, facts: MergeFacts) -> Judgment:
     """Judges a merge by the client ``who``."""
-    pull = case.pull
-    if obstacle := _obstacle(case):
+    pull = facts.pull
+    if obstacle := _obstacle(facts):
         return Judgment([obstacle])
-    assert case.assessment is not None
+    assert facts.assessment is not None
 
     unmet = []
     if pull.draft:
-        unmet.append(Unmet(Lack.DRAFT, "The request is still a draft: mark it as ready"))
+        unmet.append(Unmet(Requirement.DRAFT, "The request is still a draft: mark it as ready"))
     verdicts = standing_verdicts(access, pull)
-    unmet += [_veto(access, case, each) for each in verdicts if each.verdict == "changes_requested"]
+    unmet += [
+        _veto(access, facts, each) for each in verdicts if each.verdict == "changes_requested"
+    ]
 
-    has = right_of(access, who, case.repository)
-    for_guest = is_guest(access, who.holder, case.repository)
+    has = right_of(access, who, facts.repository)
+    for_guest = is_guest(access, who.holder, facts.repository)
     approvals = [each for each in verdicts if each.verdict == "approved"]
-    ignored = {each.id: why for each in approvals if (why := _flaw(access, case, each))}
+    ignored = {each.id: why for each in approvals if (why := _flaw(access, facts, each))}
     if for_guest:
         ignored = dict.fromkeys(ignored, "only people with a role in the repository can see why")
     approvers = tuple(
@@ -108,14 +110,14 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
     )
 
     is_exempt = False
-    for rule in case.rules:
+    for rule in facts.rules:
         is_bypassed = lists_client(access, who, has, rule.protection.bypass)
-        is_behind = case.base not in case.assessment.forks
+        is_behind = facts.base not in facts.assessment.forks
         if rule.protection.approvals is None:
             if rule.protection.statuses and is_behind and not is_bypassed:
-                unmet.append(Unmet(Lack.BEHIND, only_fast_forward(pull)))
+                unmet.append(Unmet(Requirement.BEHIND, only_fast_forward(pull)))
             continue
-        missing = _missing_approvals(access, case, rule, approvers, for_guest=for_guest)
+        missing = _missing_approvals(access, facts, rule, approvers, for_guest=for_guest)
         if rule.protection.approvals and not missing:
             missing = _missing_author(access, who, pull, approvers)
         if missing:
@@ -123,24 +125,24 @@ def judge(access: AccessState, who: Who, case: Case) -> Judgment:
                 is_exempt = True
             else:
                 reason = missing if for_guest else "; ".join([missing, *ignored.values()])
-                unmet.append(Unmet(Lack.APPROVALS, reason, missing))
+                unmet.append(Unmet(Requirement.APPROVALS, reason, missing))
         if rule.protection.strict and is_behind and not is_bypassed:
             reason = f"The branch {pull.head} must contain the tip of {pull.base}: update it"
-            unmet.append(Unmet(Lack.BEHIND, reason))
-    if case.lacking_statuses:
-        which = "" if for_guest else f": {case.lacking_statuses}"
-        unmet.append(Unmet(Lack.STATUSES, f"The head lacks required statuses{which}"))
-    if case.lock:
-        unmet.append(Unmet(Lack.LOCK, case.lock))
-    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, case.is_passing)
+            unmet.append(Unmet(Requirement.BEHIND, reason))
+    if facts.lacking_statuses:
+        which = "" if for_guest else f": {facts.lacking_statuses}"
+        unmet.append(Unmet(Requirement.STATUSES, f"The head lacks required statuses{which}"))
+    if facts.lock:
+        unmet.append(Unmet(Requirement.LOCK, facts.lock))
+    return Judgment(list(dict.fromkeys(unmet)), approvers, ignored, is_exempt, facts.is_passing)
 
 
-def needs_squash(access: AccessState, who: Who, case: Case) -> bool:
+def needs_squash(access: AccessState, who: Who, facts: MergeFacts) -> bool:
     """Whether the approvals suffice for a squash, but not for a method that lands the commits."""
 
     def is_approved(*, is_squash: bool) -> bool:
-        judgment = judge(access, who, replace(case, is_squash=is_squash))
-        return all(each.lack is not Lack.APPROVALS for each in judgment.unmet)
+        judgment = judge(access, who, replace(facts, is_squash=is_squash))
+        return all(each.requirement is not Requirement.APPROVALS for each in judgment.unmet)
 
     return is_approved(is_squash=True) and not is_approved(is_squash=False)
 
@@ -170,74 +172,74 @@ def approved_diffs(access: AccessState, pull: Pull) -> list[Diff]:
     return list(dict.fromkeys(Diff(each.fork, each.head) for each in approvals if each.fork))
 
 
-def _obstacle(case: Case) -> Unmet | None:
+def _obstacle(facts: MergeFacts) -> Unmet | None:
     """Returns why there is no result that anybody could approve."""
-    pull = case.pull
+    pull = facts.pull
     if pull.state == "merged":
-        return Unmet(Lack.CLOSED, "The request is already merged")
+        return Unmet(Requirement.CLOSED, "The request is already merged")
     if pull.state == "closed":
-        return Unmet(Lack.CLOSED, "The request is closed: reopen it first")
-    if case.head is None:
+        return Unmet(Requirement.CLOSED, "The request is closed: reopen it first")
+    if facts.head is None:
         reason = f"The branch {pull.head} was deleted: push it again, or close the request"
-        return Unmet(Lack.BRANCH, reason)
-    if case.base is None:
+        return Unmet(Requirement.BRANCH, reason)
+    if facts.base is None:
         reason = f"The base branch {pull.base} was deleted: choose another, or close the request"
-        return Unmet(Lack.BRANCH, reason)
-    assert case.assessment is not None
-    if case.head in case.assessment.forks:
+        return Unmet(Requirement.BRANCH, reason)
+    assert facts.assessment is not None
+    if facts.head in facts.assessment.forks:
         reason = f"The base {pull.base} already has every commit of {pull.head}: close the request"
-        return Unmet(Lack.NOTHING_TO_MERGE, reason)
-    if not case.assessment.tree:
-        return Unmet(Lack.CONFLICT, case.assessment.obstacle)
+        return Unmet(Requirement.NOTHING_TO_MERGE, reason)
+    if not facts.assessment.tree:
+        return Unmet(Requirement.CONFLICT, facts.assessment.obstacle)
     return None
 
 
-def _veto(access: AccessState, case: Case, review: Review) -> Unmet:
+def _veto(access: AccessState, facts: MergeFacts, review: Review) -> Unmet:
     name = people.present(access, review.author)
-    if people.may_write(access, name, case.repository):
+    if people.may_write(access, name, facts.repository):
         way_out = "who must approve, unless an admin dismisses that"
     else:
         way_out = "who can no longer approve: ask an admin to dismiss that review"
-    return Unmet(Lack.VETO, f"Changes are requested by {name}, {way_out}")
+    return Unmet(Requirement.VETO, f"Changes are requested by {name}, {way_out}")
 
 
-def _flaw(access: AccessState, case: Case, approval: Review) -> str:
+def _flaw(access: AccessState, facts: MergeFacts, approval: Review) -> str:
     """Returns why an approval does not count, or an empty string."""
-    assert case.assessment is not None
-    pull = case.pull
+    assert facts.assessment is not None
+    pull = facts.pull
     name = people.present(access, approval.author)
     seen = Diff(approval.fork, approval.head)
-    if why := people.disqualification(access, pull, name, case.repository, case.makers):
+    if why := people.disqualification(access, pull, name, facts.repository, facts.makers):
         return f"{name} {why}"
-    if not _is_listed(access, case, name):
+    if not _is_listed(access, facts, name):
         return f"the rule does not list {name} among the approvers"
-    if pull.pushed_oid != case.head:
+    if pull.pushed_oid != facts.head:
         author = people.present(access, pull.author)
-        if people.may_write(access, author, case.repository):
+        if people.may_write(access, author, facts.repository):
             way_out = f"{author} must push to it, or close and reopen the request"
         else:
             way_out = "close this request, whose author can no longer write, and open a new one"
         return f"it is not known whether {name} has pushed to {pull.head}, so {way_out}"
     if approval.base != pull.base:
         return f"{name} has approved a merge into {approval.base}, and must review again"
-    if not approval.fork and approval.head == case.head:
+    if not approval.fork and approval.head == facts.head:
         return f"{pull.base} has moved, which has changed the diff, so {name} must review again"
-    if seen in case.assessment.gone:
+    if seen in facts.assessment.gone:
         return f"the commit that {name} has approved is gone, so {name} must review again"
-    if seen in case.assessment.displaced:
-        update = "" if case.base in case.assessment.forks else "update the branch, and "
+    if seen in facts.assessment.displaced:
+        update = "" if facts.base in facts.assessment.forks else "update the branch, and "
         return (
             f"{pull.base} has moved a file, so the merge changes a path that {name} has not seen; "
             f"{update}ask for a new review"
         )
-    if seen in case.assessment.outgrown and not case.is_squash:
+    if seen in facts.assessment.outgrown and not facts.is_squash:
         return (
             f"the commits have files that were not there when {name} approved "
             f"{approval.head[:12]}; squash the request, or ask for a new review"
         )
-    if seen in case.assessment.equal:
+    if seen in facts.assessment.equal:
         return ""
-    if approval.head == case.head and len(case.assessment.forks) > 1:
+    if approval.head == facts.head and len(facts.assessment.forks) > 1:
         return (
             f"the branches have several merge bases, so the result is not the diff that {name} has "
             f"approved; merge {pull.base} into {pull.head}, and ask for a new review"
@@ -245,22 +247,22 @@ def _flaw(access: AccessState, case: Case, approval: Review) -> str:
     return f"the result has changed since {name} approved {approval.head[:12]}"
 
 
-def _is_listed(access: AccessState, case: Case, approver: str) -> bool:
+def _is_listed(access: AccessState, facts: MergeFacts, approver: str) -> bool:
     """Whether a rule that wants approvals accepts this approver, or there is no such rule."""
-    lists = [rule.protection.approvers for rule in case.rules if rule.protection.approvals]
+    lists = [rule.protection.approvers for rule in facts.rules if rule.protection.approvals]
     return not lists or any(
-        people.is_approver(access, approver, case.repository, listed) for listed in lists
+        people.is_approver(access, approver, facts.repository, listed) for listed in lists
     )
 
 
 def _missing_approvals(
-    access: AccessState, case: Case, rule: Rule, approvers: Sequence[str], *, for_guest: bool
+    access: AccessState, facts: MergeFacts, rule: Rule, approvers: Sequence[str], *, for_guest: bool
 ) -> str:
     """Renovate recognizes this refusal by the words "approving review"."""
     wanted = rule.protection.approvals or 0
     listed = rule.protection.approvers
     counted = [
-        name for name in approvers if people.is_approver(access, name, case.repository, listed)
+        name for name in approvers if people.is_approver(access, name, facts.repository, listed)
     ]
     if len(counted) >= wanted:
         return ""

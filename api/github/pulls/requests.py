@@ -14,7 +14,7 @@ from api.web.pull_commits import WorkerCommits
 from api.web.revisions import Rev
 from node.pulls.decision import review_decision
 from node.pulls.records import Method, Pull
-from node.service.pulls.merging import MergeWish
+from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Selection
 from node.service.pulls.requests import Changes, Proposal
 from node.workers.objects.calls import CallResult
@@ -180,11 +180,11 @@ async def is_merged(req: ApiRequest) -> Response:
 
 async def merge(req: ApiRequest) -> Response:
     asked = req.decode_body(_Merge)
-    wish = MergeWish(
+    options = MergeOptions(
         asked.merge_method, commit_in(asked.sha), asked.commit_title, asked.commit_message
     )
     merges = req.service.pulls.merges
-    pull = (await written(req, lambda by: merges.merge(by, number_in(req), wish))).pull
+    pull = (await written(req, lambda by: merges.merge(by, number_in(req), options))).pull
     assert pull.evidence is not None
     message = "Pull Request successfully merged"
     return req.answer({"sha": pull.evidence.commit, "merged": True, "message": message})

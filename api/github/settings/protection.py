@@ -134,12 +134,12 @@ async def update(req: ApiRequest) -> Json:
     before = _own_rule(req) or Protection()
     adds = adds_approvals(structs.asdict(before), fields)
     if checks and checks.strict is None:
-        fields["strict"] = adds or (before.strict and before.approvals is not None)
+        fields["strict"] = adds or (before.strict and before.needs_pull_request)
     # GitHub requires the field, and Terraform's default is false, so only a change is a choice.
     if adds and not (fields["strict"] or before.strict):
         raise fixed.invalid(_NEEDS_STRICT)
     await records.edit(req, {"protect": {_ref(req): fields}})
-    if asked.required_pull_request_reviews is None and before.approvals is not None:
+    if asked.required_pull_request_reviews is None and before.needs_pull_request:
         req.headers[NOTES_HEADER] = _APPROVALS_KEPT
     elif adds and not fields["strict"]:
         req.headers[NOTES_HEADER] = _UNTESTED
@@ -156,7 +156,7 @@ async def show_reviews(req: ApiRequest) -> object:
 async def update_reviews(req: ApiRequest) -> object:
     asked = req.decode_body(Reviews)
     rule = _rule(req)
-    before = reviews.INITIAL if rule.approvals is None else rule
+    before = rule if rule.needs_pull_request else reviews.INITIAL
     changed = await _change(req, rule, await reviews.fields_of(req, asked, before))
     return _shown(req, changed)["required_pull_request_reviews"]
 
@@ -164,7 +164,7 @@ async def update_reviews(req: ApiRequest) -> object:
 async def delete_reviews(req: ApiRequest) -> None:
     """Succeeds even if there are none, because Terraform sends this after every update."""
     rule = _own_rule(req)
-    if rule and rule.approvals is not None:
+    if rule and rule.needs_pull_request:
         await _change(req, rule, _UNREVIEWED)
 
 
@@ -300,7 +300,7 @@ def _shown(req: ApiRequest, rule: Protection) -> Json:
         shown["required_status_checks"] = status_checks.shown(
             req, f"{url}/required_status_checks", rule
         )
-    if rule.approvals is not None:
+    if rule.needs_pull_request:
         shown["required_pull_request_reviews"] = reviews.shown(
             req, f"{url}/required_pull_request_reviews", rule
         )

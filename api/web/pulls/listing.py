@@ -10,7 +10,7 @@ from api.web.pulls.viewed import Viewer, require_level
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
-from node.pulls.requirements import Lack, needs_squash, standing_verdicts
+from node.pulls.requirements import Requirement, needs_squash, standing_verdicts
 from node.pulls.search import ALL_STATES, PullSearch
 from node.service.pulls.reads import Selection
 from node.service.pulls.search import search
@@ -98,12 +98,12 @@ async def approval_state(req: PageRequest, pull: Pull) -> tuple[str, str]:
         judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
     except Busy:
         return UNCHECKED
-    case, judgment = judged
-    lacks = {each.lack for each in judgment.unmet}
-    if lacks & {Lack.BRANCH, Lack.NOTHING_TO_MERGE, Lack.CONFLICT}:
+    facts, judgment = judged
+    unmet = {each.requirement for each in judgment.unmet}
+    if unmet & {Requirement.BRANCH, Requirement.NOTHING_TO_MERGE, Requirement.CONFLICT}:
         return "warn", "Cannot be merged"
     if not judgment.approvers:
         return "warn", "Approval does not count"
     if review_decision(access, pull, judged) != "approved":
         return "", "More reviews required"
-    return "good", "Approved for a squash" if needs_squash(access, req.who, case) else "Approved"
+    return "good", "Approved for a squash" if needs_squash(access, req.who, facts) else "Approved"

@@ -23,9 +23,9 @@ from node.access.rules import client_of
 from node.ports.errors import Busy
 from node.pulls.people import disqualification, may_be_asked
 from node.pulls.records import Method, Pull, Review
-from node.pulls.requirements import Lack, Unmet, needs_squash, standing_verdicts
+from node.pulls.requirements import Requirement, Unmet, needs_squash, standing_verdicts
 from node.service.pulls import branches
-from node.service.pulls.merging import MergeWish
+from node.service.pulls.merging import MergeOptions
 from node.service.pulls.reads import Judged
 from node.service.pulls.requests import Changes
 from node.service.pulls.writes import Caller
@@ -102,22 +102,24 @@ async def box_of(req: PageRequest, view: Viewed) -> Box:
         judged = await reader.judged(req.register, pull, req.who, WorkerCommits(req))
     except Busy:  # the conversation is still worth showing
         return Box(list(_reviewers(req, view, None)))
-    case, judgment = judged
-    forks = case.assessment.forks if case.assessment else ()
-    merges = bool(case.assessment and case.assessment.tree)
-    must_fast_forward = reader.must_fast_forward(req.register, req.who, case.rules)
-    has_conflict = bool(forks) and any(each.lack is Lack.CONFLICT for each in judgment.unmet)
+    facts, judgment = judged
+    forks = facts.assessment.forks if facts.assessment else ()
+    merges = bool(facts.assessment and facts.assessment.tree)
+    must_fast_forward = reader.must_fast_forward(req.register, req.who, facts.rules)
+    has_conflict = bool(forks) and any(
+        each.requirement is Requirement.CONFLICT for each in judgment.unmet
+    )
     return Box(
         reviewers=list(_reviewers(req, view, judged)),
         is_judged=True,
         unmet=judgment.unmet,
         is_exempt=judgment.is_exempt,
         is_passing=judgment.is_passing,
-        can_update=merges and case.base not in forks and case.head not in forks,
+        can_update=merges and facts.base not in forks and facts.head not in forks,
         has_several_forks=len(forks) > 1,
-        has_moved_files=bool(case.assessment and case.assessment.displaced),
+        has_moved_files=bool(facts.assessment and facts.assessment.displaced),
         must_fast_forward=must_fast_forward,
-        must_squash=needs_squash(req.service.access.state, req.who, case),
+        must_squash=needs_squash(req.service.access.state, req.who, facts),
         commands=_conflict_commands(pull) if has_conflict else "",
     )
 
@@ -134,10 +136,10 @@ def _reviewers(req: PageRequest, view: Viewed, judged: Judged | None) -> Iterato
         has_access = may_be_asked(access, name, req.register.repository)
         reviewer = Reviewer(name, review, name in asked, has_access)
         if review and judged:
-            case, judgment = judged
+            facts, judgment = judged
             why_not = judgment.ignored.get(review.id, "")
             bar = why_not and disqualification(
-                access, case.pull, name, case.repository, case.makers
+                access, facts.pull, name, facts.repository, facts.makers
             )
             yield reviewer._replace(
                 counts=name in judgment.approvers, why_not=why_not, is_barred=bool(bar)
@@ -163,14 +165,14 @@ async def _merge(req: PageRequest, form: PullForm) -> Response:
     method = form.get("method")
     if method not in get_args(Method):
         raise NotDone("Not done: choose a method.")
-    wish = MergeWish(
+    options = MergeOptions(
         cast(Method, method),
         head=form.get("head"),
         base=form.get("base"),
         title=form.get("title").strip() or None,
         message=form.get("body").strip() or None,
     )
-    await form.write(lambda caller: req.service.pulls.merges.merge(caller, number_of(req), wish))
+    await form.write(lambda caller: req.service.pulls.merges.merge(caller, number_of(req), options))
     return back(req)
 
 

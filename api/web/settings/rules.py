@@ -53,7 +53,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
     def patch_of(record: Record | None) -> Json:
         present = protect_of(record).get(pattern)
         has_statuses = "statuses" in rule or (adds and present and present.statuses)
-        was_reviewed = present is not None and present.approvals is not None
+        was_reviewed = present is not None and present.needs_pull_request
         has_approvals = "approvals" in rule or (was_reviewed and not ends_review)
         if rule.keys() & {"approvers", "skip_review"} and not has_approvals:
             raise NotDone("Not done: choose the required approvals too.", at="approvals")

@@ -90,7 +90,7 @@ class Rule(NamedTuple):
         if rule is ALWAYS.get(self.pattern):
             return False
         is_open = "write" in rule.push and "write" in rule.force
-        return not is_open or bool(rule.statuses) or rule.strict or rule.approvals is not None
+        return not is_open or bool(rule.statuses) or rule.strict or rule.needs_pull_request
 
 
 class ReviewedMerge(NamedTuple):
@@ -190,11 +190,11 @@ def present_base(
     """Returns the branch whose rules vouch for the earlier merges into ``base``. A base that is
     gone, or that no longer needs pull requests, may be a former name of the default branch."""
     rules = covering(access, repository, head, refs, base) if base in refs else []
-    return base if any(rule.protection.approvals is not None for rule in rules) else head
+    return base if any(rule.protection.needs_pull_request for rule in rules) else head
 
 
 def requires_pull_requests(access: AccessState, repository: RepoId) -> bool:
-    return any(rule.protection.approvals is not None for rule in rules_of(access, repository))
+    return any(rule.protection.needs_pull_request for rule in rules_of(access, repository))
 
 
 def head_needs_review(access: AccessState, who: Who, repository: RepoId) -> bool:
@@ -202,7 +202,7 @@ def head_needs_review(access: AccessState, who: Who, repository: RepoId) -> bool
     has = right_of(access, who, repository)
     rules = (rule.protection for rule in rules_of(access, repository) if rule.pattern == "HEAD")
     return any(
-        rule.approvals is not None and not lists_client(access, who, has, rule.skip_review)
+        rule.needs_pull_request and not lists_client(access, who, has, rule.skip_review)
         for rule in rules
     )
 
@@ -262,7 +262,7 @@ class _Rules:
         self._push = self._lookup(refusals("push"))
         self._force = self._lookup(refusals("force"))
 
-        reviewing = [rule for rule in rules if rule.protection.approvals is not None]
+        reviewing = [rule for rule in rules if rule.protection.needs_pull_request]
         self._reviewing = [
             (self._lookup([(rule, "yes")]), rule)
             for rule in reviewing
@@ -317,7 +317,7 @@ class _Rules:
                 found.anyway.setdefault(ref, why)
             elif self._required and not update.deletes and update.old != update.new:
                 for matches, rule in self._required:
-                    is_judged = ref == self._merged and rule.approvals is not None
+                    is_judged = ref == self._merged and rule.needs_pull_request
                     if rule.statuses and not is_judged and any(map(matches, (ref, *hidden))):
                         found.statuses[ref] = (*found.statuses.get(ref, ()), *required_by(rule))
 
@@ -461,7 +461,7 @@ def _pattern(rule: Rule, head: RefName, refs: Container[RefName]) -> str:
     An inherited rule, or one that requires statuses or reviews, then covers them all."""
     if rule.pattern != "HEAD":
         return rule.pattern
-    is_demanding = rule.protection.statuses or rule.protection.approvals is not None
+    is_demanding = rule.protection.statuses or rule.protection.needs_pull_request
     if head not in refs and (rule.owner or is_demanding):
         return "refs/heads/*"
     return head

@@ -28,7 +28,7 @@ from node.service.metadata import statuses
 from node.service.metadata.statuses import Status
 from node.service.metadata.store import MetadataStore
 from node.service.read.reads import Consistency, Reads
-from node.service.write.protection import Requirement
+from node.service.write.protection import StatusRequirement
 
 NAMED_MAX = 10
 """How many contexts a refusal names."""
@@ -48,7 +48,7 @@ class RequiredStatuses:
         self._access = access
 
     async def unmet(
-        self, home: RepoId, required: Mapping[RefName, Requirement]
+        self, home: RepoId, required: Mapping[RefName, StatusRequirement]
     ) -> dict[RefName, str]:
         try:
             register = await self._reads.read(RepositoryName.parse(home), Consistency.LINEARIZABLE)
@@ -121,7 +121,7 @@ def latest_counted(
     )
 
 
-def _refusal(required: Requirement, found: Sequence[Status], judge: Judge) -> str:
+def _refusal(required: StatusRequirement, found: Sequence[Status], judge: Judge) -> str:
     lacking = _lacking(required.contexts, found, judge)
     if not lacking:
         return ""

@@ -57,7 +57,7 @@ class Advice:
     def needs_request(self, register: Register, who: Who, ref: RefName) -> bool:
         """Whether this client can move the branch only by merging a request."""
         return any(
-            rule.protection.approvals is not None
+            rule.protection.needs_pull_request
             and not self._lists(register, who, rule.protection.skip_review)
             for rule in self._rules(register, ref)
         )

@@ -36,4 +36,4 @@ def state_of(checks: Sequence[Check]) -> State:
 def must_be_up_to_date(rules: Sequence[Rule]) -> bool:
     """A rule without approvals wants its statuses on the new tip, which only a fast-forward has."""
     protections = (rule.protection for rule in rules)
-    return any(each.statuses if each.approvals is None else each.strict for each in protections)
+    return any(each.strict if each.needs_pull_request else each.statuses for each in protections)

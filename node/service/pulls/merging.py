@@ -21,11 +21,11 @@ from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.reasons import Reason
 from node.pulls import people
-from node.pulls.commits import Landing, Order
+from node.pulls.commits import CommitOptions, Landing
 from node.pulls.edits import Edited, check_body, check_open, checked_title, custom, joined
 from node.pulls.errors import HeadMoved, NotMergeable
 from node.pulls.records import CountedStatus, Evidence, Method, Pull
-from node.pulls.requirements import Case, Judgment, approved_diffs, judge, only_fast_forward
+from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, only_fast_forward
 from node.service.access.authorizer import Access
 from node.service.metadata.commits import joined_packs
 from node.service.metadata.required import RequiredStatuses
@@ -45,7 +45,7 @@ _STALE = (Reason.REF_MOVED, Reason.REF_EXISTS, Reason.REF_ABSENT, Reason.HEAD_MO
 
 
 @dataclass(frozen=True, slots=True)
-class MergeWish:
+class MergeOptions:
     method: Method = "merge"
     head: str | None = None
     """If it is given, the branch must be at this commit."""
@@ -83,10 +83,10 @@ class Merges:
         self._statuses = statuses
         self._access = access
 
-    async def merge(self, caller: Caller, number: int, wish: MergeWish) -> Written[Edited]:
+    async def merge(self, caller: Caller, number: int, options: MergeOptions) -> Written[Edited]:
         """Raises ``NotMergeable`` and ``HeadMoved`` too."""
-        title = checked_title(wish.title) if wish.title else None
-        check_body(wish.message)
+        title = checked_title(options.title) if options.title else None
+        check_body(options.message)
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
@@ -94,34 +94,34 @@ class Merges:
             await self._access.require_fresh()
             stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
-            _check_base(pull, wish.base)
+            _check_base(pull, options.base)
             landing = None
             if self._reader.has_branches(register, pull):
-                _check_head(pull, wish.head)
-                order = self._order(attempt, pull, wish, title)
+                _check_head(pull, options.head)
+                commit_options = self._commit_options(attempt, pull, options, title)
                 diffs = approved_diffs(self._access.state, pull)
                 landing = await caller.commits.land(
-                    register, pull.base_oid, pull.head_oid, diffs, order
+                    register, pull.base_oid, pull.head_oid, diffs, commit_options
                 )
             assessment = landing.assessment if landing else None
-            is_squash = wish.method == "squash"
-            case = await self._reader.case(
+            is_squash = options.method == "squash"
+            facts = await self._reader.facts(
                 register, pull, attempt.who, assessment, is_squash=is_squash
             )
-            judgment = judge(self._access.state, attempt.who, case)
+            judgment = judge(self._access.state, attempt.who, facts)
             if judgment.unmet:
                 raise NotMergeable(". ".join(each.reason for each in judgment.unmet))
             assert landing is not None, "a request without its branches has an unmet requirement"
-            self._check_method(attempt, case, landing)
+            self._check_method(attempt, facts, landing)
 
             def recheck(who: Who) -> None:
-                is_same = self._reader.rules(register, pull) == case.rules
-                if not is_same or judge(self._access.state, who, case) != judgment:
+                is_same = self._reader.rules(register, pull) == facts.rules
+                if not is_same or judge(self._access.state, who, facts) != judgment:
                     reason = "the rules or an approver's rights have just changed: try again"
                     raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
-            evidence = await self._evidence(attempt, case, judgment, wish.method, landing)
-            edited = Edited(self._with_present_names(case))
+            evidence = await self._evidence(attempt, facts, judgment, options.method, landing)
+            edited = Edited(self._with_present_names(facts))
             edited.change(
                 state="merged", closed_ms=attempt.now_ms, size=landing.size, evidence=evidence
             )
@@ -130,40 +130,47 @@ class Merges:
 
         return await self._writer.run(caller, Right.WRITE, "merges", once)
 
-    def _with_present_names(self, case: Case) -> Pull:
+    def _with_present_names(self, facts: MergeFacts) -> Pull:
         """The record becomes a part of the evidence, which has the names at the merge."""
         present = partial(people.present, self._access.state)
-        pushers = joined(case.pull.pushers, *(each.accounts for each in case.makers.values()))
-        author = present(case.pull.author)
-        return replace(case.pull, author=author, pushers=joined(map(present, pushers)))
+        pushers = joined(facts.pull.pushers, *(each.accounts for each in facts.makers.values()))
+        author = present(facts.pull.author)
+        return replace(facts.pull, author=author, pushers=joined(map(present, pushers)))
 
-    def _order(self, attempt: Attempt, pull: Pull, wish: MergeWish, title: str | None) -> Order:
+    def _commit_options(
+        self, attempt: Attempt, pull: Pull, options: MergeOptions, title: str | None
+    ) -> CommitOptions:
         author = people.present(self._access.state, pull.author)
-        message = wish.message
-        if wish.method == "merge":
+        message = options.message
+        if options.method == "merge":
             title = title or f"Merge pull request #{pull.number} from {pull.head}"
             message = pull.title if message is None else message
         title = title or f"{pull.title} (#{pull.number})"
-        return Order(wish.method, attempt.login, author, title, message)
+        return CommitOptions(options.method, attempt.login, author, title, message)
 
-    def _check_method(self, attempt: Attempt, case: Case, landing: Landing) -> None:
+    def _check_method(self, attempt: Attempt, facts: MergeFacts, landing: Landing) -> None:
         if not landing.commit:
             raise NotMergeable(landing.obstacle)
-        needs_own = self._reader.must_fast_forward(attempt.register, attempt.who, case.rules)
-        if needs_own and landing.commit != case.head:
-            raise NotMergeable(only_fast_forward(case.pull))
+        needs_own = self._reader.must_fast_forward(attempt.register, attempt.who, facts.rules)
+        if needs_own and landing.commit != facts.head:
+            raise NotMergeable(only_fast_forward(facts.pull))
 
     async def _evidence(
-        self, attempt: Attempt, case: Case, judgment: Judgment, method: Method, landing: Landing
+        self,
+        attempt: Attempt,
+        facts: MergeFacts,
+        judgment: Judgment,
+        method: Method,
+        landing: Landing,
     ) -> Evidence:
         register = attempt.register
-        contexts = self._reader.required_statuses(register, attempt.who, case.rules)
-        required, others = await self._statuses.counted(register, case.pull.head_oid, contexts)
+        contexts = self._reader.required_statuses(register, attempt.who, facts.rules)
+        required, others = await self._statuses.counted(register, facts.pull.head_oid, contexts)
         statuses = tuple(
             CountedStatus(each.context, each.state, each.creator)
             for each in (*required, *others[:STATUSES_KEPT])
         )
-        numbers = [rule.protection.approvals for rule in case.rules]
+        numbers = [rule.protection.approvals for rule in facts.rules]
         return Evidence(
             merged_by=attempt.who.name,
             method=method,
@@ -178,7 +185,7 @@ class Merges:
         self, caller: Caller, number: int, head: str | None, base: str | None = None
     ) -> Written[Edited]:
         """Merges the base into the request's branch.
-        ``head`` and ``base`` are as in ``MergeWish``."""
+        ``head`` and ``base`` are as in ``MergeOptions``."""
 
         async def once(attempt: Attempt) -> Written[Edited] | None:
             register = attempt.register
@@ -191,8 +198,10 @@ class Merges:
             if head not in (None, pull.head_oid):
                 raise custom("expected head sha didn't match current head ref")
             title = f"Merge branch '{pull.base}' into {pull.head}"
-            order = Order("merge", attempt.login, attempt.login, title, None)
-            landing = await caller.commits.land(register, pull.head_oid, pull.base_oid, (), order)
+            commit_options = CommitOptions("merge", attempt.login, attempt.login, title, None)
+            landing = await caller.commits.land(
+                register, pull.head_oid, pull.base_oid, (), commit_options
+            )
             if pull.base_oid in landing.assessment.forks:
                 raise custom("There are no new commits on the base branch")
             if not landing.commit:

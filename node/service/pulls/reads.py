@@ -19,7 +19,7 @@ from node.pulls import people
 from node.pulls.commits import Assessment, Commits
 from node.pulls.edits import joined, with_base
 from node.pulls.records import NUMBER_MAX, Pull, Size, Summary, branch_ref
-from node.pulls.requirements import Case, Judgment, approved_diffs, judge
+from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.statuses import of_commits
@@ -63,7 +63,7 @@ class Page(NamedTuple):
 
 
 class Judged(NamedTuple):
-    case: Case
+    facts: MergeFacts
     judgment: Judgment
 
 
@@ -240,19 +240,19 @@ class PullReader:
         if pull.reviews:
             pull = await self.with_pushers(register, pull)
         may_squash = not self.must_fast_forward(register, who, self.rules(register, pull))
-        case = await self.case(register, pull, who, assessment, is_squash=may_squash)
+        facts = await self.facts(register, pull, who, assessment, is_squash=may_squash)
         may_write = right_of(self._access.state, who, register.repository) >= Right.WRITE
         if may_write and assessment and assessment.tree:
             lock = await self._locks.merge_refusal(
                 register, who.name, pull.base_ref, pull.head_oid, assessment.forks
             )
-            case = dataclasses.replace(case, lock=lock)
-        return Judged(case, judge(self._access.state, who, case))
+            facts = dataclasses.replace(facts, lock=lock)
+        return Judged(facts, judge(self._access.state, who, facts))
 
     def has_branches(self, register: Register, pull: Pull) -> bool:
         return pull.is_open and all(tip_of(register, each) for each in (pull.head, pull.base))
 
-    async def case(
+    async def facts(
         self,
         register: Register,
         pull: Pull,
@@ -260,10 +260,10 @@ class PullReader:
         assessment: Assessment | None,
         *,
         is_squash: bool,
-    ) -> Case:
+    ) -> MergeFacts:
         rules = self.rules(register, pull)
         contexts = self.required_statuses(register, who, rules) if assessment else ()
-        return Case(
+        return MergeFacts(
             repository=register.repository,
             pull=pull,
             base=tip_of(register, pull.base),
@@ -300,7 +300,7 @@ class PullReader:
 
     def must_fast_forward(self, register: Register, who: Who, rules: Iterable[Rule]) -> bool:
         """A rule without approvals wants its statuses on the very commit that lands."""
-        plain = [rule for rule in rules if rule.protection.approvals is None]
+        plain = [rule for rule in rules if not rule.protection.needs_pull_request]
         return bool(self.required_statuses(register, who, plain))
 
     def rules(self, register: Register, pull: Pull) -> Sequence[Rule]:

@@ -28,7 +28,7 @@ from node.protocol.model.reasons import Reason
 from node.service.access.authorizer import Access
 from node.service.read.reads import Consistency, Reads
 from node.service.write.command import Command, PushRequest, Refusals
-from node.service.write.protection import ProtectionVerdict, Protector, Requirement
+from node.service.write.protection import ProtectionVerdict, Protector, StatusRequirement
 from node.service.write.push import Pushes
 from node.service.write.pusher import ClientPusher, Pusher
 from node.service.write.request import Admit
@@ -151,7 +151,7 @@ class ClientPushes:
                     "the default branch moves only by a merge, "
                     f"so {head} must be at the same commit as {seen.head}"
                 )
-            required = Requirement(seen.refs[head].oid, contexts)
+            required = StatusRequirement(seen.refs[head].oid, contexts)
             if contexts and head != seen.head:
                 reason = await self._protector.refuses_head(name, head, required)
                 if reason:

@@ -55,14 +55,14 @@ JUDGED_S = 30.0
 """How long a push may wait for a slot to run the ``pre_receive`` program."""
 
 
-class Requirement(NamedTuple):
+class StatusRequirement(NamedTuple):
     commit: Oid
     """The commit that a ref would point to. An annotated tag is peeled."""
     contexts: Sequence[RequiredStatus]
 
 
 class StatusCheck(Protocol):
-    async def unmet(self, home: RepoId, required: Mapping[RefName, Requirement]) -> Refusals:
+    async def unmet(self, home: RepoId, required: Mapping[RefName, StatusRequirement]) -> Refusals:
         """Returns the reason for each ref whose commit lacks a success.
         Raises ``ReadUnavailable`` and ``RepositoryAbsent``."""
 
@@ -222,7 +222,9 @@ class Protector:
     def head_needs_review(self, name: RepositoryName, who: Who) -> bool:
         return not self._open and head_needs_review(self._access.state, who, name.key)
 
-    async def refuses_head(self, name: RepositoryName, head: RefName, required: Requirement) -> str:
+    async def refuses_head(
+        self, name: RepositoryName, head: RefName, required: StatusRequirement
+    ) -> str:
         """Returns why the branch lacks the statuses of a default branch, or an empty string."""
         refusals = await self._statuses.unmet(name.key, {head: required})
         return refusals.get(head, "")
@@ -332,7 +334,7 @@ class Protector:
         if not updates:
             return {}
         required = {
-            update.ref: Requirement(update.peeled or update.new, contexts[update.ref])
+            update.ref: StatusRequirement(update.peeled or update.new, contexts[update.ref])
             for update in updates[:REWINDS_MAX]
         }
         home = self._access.state.lists.home_id(name.key)

@@ -4,7 +4,7 @@ from typing import ClassVar, Literal
 
 from msgspec import Struct
 
-from node.pulls.commits import Comparison, Diff, Landing, Moved, Order, Place
+from node.pulls.commits import CommitOptions, Comparison, Diff, Landing, Moved, Place
 from node.pulls.records import Anchor
 from node.workers.jobs import LIMITS, Job, Result
 
@@ -68,8 +68,8 @@ class PullJob(Job[PullResult], frozen=True, kw_only=True):
     operation: Literal["compare", "fork", "merge", "anchor", "follow", "show"]
     base: str
     diffs: tuple[Diff, ...] = ()
-    order: Order | None = None
-    """Without an order, ``merge`` only assesses."""
+    options: CommitOptions | None = None
+    """Without options, ``merge`` only assesses."""
     places: tuple[Place, ...] = ()
     anchors: tuple[Anchor, ...] = ()
     since: Diff | None = None

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from node.protocol.model.ids import Oid
-from node.pulls.commits import REBASED_MAX, Assessment, Diff, Landing, Order
+from node.pulls.commits import REBASED_MAX, Assessment, CommitOptions, Diff, Landing
 from node.pulls.records import Size
 from node.workers.git import Git, Unreadable
 from node.workers.objects.builder import Builder
@@ -59,17 +59,17 @@ def merge(git: Git, job: PullJob, forks: tuple[Oid, ...]) -> Landing:
         assessment = work.assess(job.diffs)
         if not assessment.tree or job.oid in forks:
             return Landing(assessment)
-        if job.order is None:
+        if job.options is None:
             return Landing(work.covered(assessment, job.oid))
 
-        builder = Builder(git, job.order.committer)
+        builder = Builder(git, job.options.committer)
         try:
-            commit = work.land(assessment.tree, job.order, builder)
+            commit = work.land(assessment.tree, job.options, builder)
         except Refused as refused:
             obstacle = valid(str(refused)).removesuffix(".")
             return Landing(work.covered(assessment, job.oid), obstacle=obstacle)
         tips = {"merge": job.oid, "rebase": commit}
-        assessment = work.covered(assessment, tips.get(job.order.method))
+        assessment = work.covered(assessment, tips.get(job.options.method))
         objects.collect(builder, commit)
     return Landing(assessment, size_of(git, job.oid, forks), commit, builder.pack())
 
@@ -132,14 +132,14 @@ class _Merge:
         except Unreadable:  # a collection can remove a commit's files before the commit
             return None
 
-    def land(self, tree: str, order: Order, builder: Builder) -> str:
+    def land(self, tree: str, options: CommitOptions, builder: Builder) -> str:
         """Returns the base's new tip, whose tree is ``tree``. Raises ``Refused``."""
         self._objects.check_changes(self._base, tree)
         committer = _signature(builder)
-        if order.method == "rebase":
+        if options.method == "rebase":
             return self._rebased(tree, committer)
-        if order.method == "merge":
-            message = _message(order.title, (order.message or "").encode())
+        if options.method == "merge":
+            message = _message(options.title, (options.message or "").encode())
             return self._write(tree, [self._base, self._head], committer, committer, message)
 
         commits = [each for each in self._own(SQUASHED_SHOWN) if len(each.parents) == 1]
@@ -147,12 +147,12 @@ class _Merge:
         if len(people) == 1 and not any(each.encoding for each in commits):
             author = people.pop() + committer.rpartition(b">")[2]
         else:
-            author = _signature(Builder(self._objects.git, order.author))
-        if order.message is None:
+            author = _signature(Builder(self._objects.git, options.author))
+        if options.message is None:
             body = b"\n\n".join(b"* " + _in_utf8(each).strip() for each in commits)
         else:
-            body = order.message.encode()
-        return self._write(tree, [self._base], author, committer, _message(order.title, body))
+            body = options.message.encode()
+        return self._write(tree, [self._base], author, committer, _message(options.title, body))
 
     def _rebased(self, tree: str, committer: bytes) -> str:
         """Fast-forwards if it can, which keeps signatures and statuses. Like ``git rebase``, it

@@ -50,6 +50,6 @@ def _answer(git: Git, job: PullJob) -> PullResult:
                 raise TooMuch
             result = PullResult(landing=landing)
             # New commits have a date, and a missing commit may be pushed again.
-            if job.order or landing.assessment.gone:
+            if job.options or landing.assessment.gone:
                 result.cache_s = 0
             return result

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from node.pulls.commits import Diff, Order
+from node.pulls.commits import CommitOptions, Diff
 from node.workers.git import OUTPUT_BYTES_MAX, Git, TooMuch
 from node.workers.objects import attributes
 from node.workers.objects.scratch import scratch
@@ -149,7 +149,7 @@ def test_an_approved_merge_starts_at_most_seven_processes(tmp_path, monkeypatch)
         operation="merge",
         base=history.ours,
         diffs=(approved,),
-        order=Order("merge", "bob", "bob", "Merge", None),
+        options=CommitOptions("merge", "bob", "bob", "Merge", None),
     )
     started = []
     start = Git._start
