@@ -23,7 +23,7 @@ from api.lfs.download import content_of, part_to_send
 from api.problems import problem
 from api.ranges import Part, Pieces, part_of
 from api.web.contents import run_page
-from api.web.frame import GUARDS
+from api.web.frame import GUARDS, caching
 from api.web.page_request import Page, PageRequest
 from api.web.revisions import Rev, rev_and_path, rev_of
 from node.ports.errors import Busy, FetchFailed, NodeError, TooSlow
@@ -171,7 +171,7 @@ async def download(
     uploading a missing file changes it.
     """
     etag = f'"{wanted.sha256 if isinstance(wanted, LargeFile) else wanted.oid}"'
-    headers = {**GUARDS, "content-security-policy": POLICY}
+    headers = {**GUARDS, **caching(req), "content-security-policy": POLICY}
     if link:
         headers["link"] = link
     is_archive = isinstance(wanted, Export) and wanted.form in ARCHIVES

@@ -1,8 +1,8 @@
 """Wraps a page's body in the common layout, and builds the response with its headers, ``ETag`` and
 compression. Also finds the labels that pages show beside a repository's name.
 
-Browsers may cache a page, but must revalidate it. So the Back button is fast, and a revoked
-permission takes effect at once.
+A browser's Back button shows a stored page without revalidating it. So only what a visitor without
+a session gets may be stored. Some browsers keep any page in memory, and ``page.js`` checks those.
 """
 
 import asyncio
@@ -64,12 +64,19 @@ FORKS_WAIT_S = 1.0
 A repository whose voters do not answer gets no such label."""
 
 
+def caching(req: PageRequest) -> dict[str, str]:
+    """Returns the header that says whether a browser may store what it shows in a tab. It may store
+    the answer to a form, because Back would otherwise offer to send that form again."""
+    is_visit = req.request.method != "POST" and "text/html" in req.request.headers.get("accept", "")
+    return {"cache-control": "no-store" if is_visit and req.has_session else REVALIDATE}
+
+
 async def framed(req: PageRequest, page: Page) -> Response:
     before, after = await frame_of(req, page)
     parts = before, page.html, after
     if len(page.html) > THREAD_ABOVE_BYTES:
-        return await asyncio.to_thread(_answer, req.request, page, parts)
-    return _answer(req.request, page, parts)
+        return await asyncio.to_thread(_answer, req, page, parts)
+    return _answer(req, page, parts)
 
 
 async def frame_of(req: PageRequest, page: Page) -> tuple[bytes, bytes]:
@@ -106,10 +113,11 @@ def accepts_gzip(request: Request) -> bool:
     return "gzip" in request.headers.get("accept-encoding", "")
 
 
-def _answer(request: Request, page: Page, parts: tuple[bytes, ...]) -> Response:
+def _answer(req: PageRequest, page: Page, parts: tuple[bytes, ...]) -> Response:
+    request = req.request
     now_s = time.time()
     before, middle, after = (with_times(part, now_s) for part in parts)
-    headers = PAGE_HEADERS | page.headers
+    headers = PAGE_HEADERS | caching(req) | page.headers
     if page.secret:
         headers["cache-control"] = "no-store"
         return Response(before + middle + after, page.status, headers, "text/html")

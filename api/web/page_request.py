@@ -223,6 +223,11 @@ class PageRequest:
         return self.who is not ANONYMOUS
 
     @property
+    def has_session(self) -> bool:
+        """Whether the viewer may see more than anybody else who can reach this node."""
+        return self.signed_in and not self.is_open
+
+    @property
     def clone_urls(self) -> dict[str, str]:
         """The base URLs for cloning, by the name of their protocol.
         SSH needs an account, so guests get only HTTP."""

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from urllib.parse import urldefrag
 
 from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
 
@@ -16,23 +17,36 @@ CHROMIUM = next(
 """Prefers the headless shell, which is Chromium without windows and uses less CPU."""
 MISSING = "Chromium is not installed; run: tools/browser"
 WAIT_MS = 60_000
+NOTE_ARRIVAL = """addEventListener("pageshow", ({persisted}) => {
+    document.documentElement.dataset.arrival = persisted ? "restored" : "loaded";
+})"""
 
 
 @contextmanager
 def chromium(environment: Mapping[str, str] | None = None) -> Iterator[Browser]:
-    """Launches the browser.
+    """Launches the browser, with the back/forward cache on, as users have it.
     While the browser is open, this thread cannot run another event loop."""
     assert CHROMIUM, MISSING
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(
             executable_path=Path(__file__).with_name("without_netlink.py"),
-            args=["--disable-gpu"],
+            # The headless shell needs a switch of its own for that cache.
+            args=["--disable-gpu", "--enable-bfcache"],
+            ignore_default_args=["--disable-back-forward-cache"],
             env={**(environment or os.environ), "CHROMIUM": CHROMIUM},
         )
         try:
             yield browser
         finally:
             browser.close()
+
+
+def back(page: Page) -> bool:
+    """Presses Back, and returns whether the page has come from the back/forward cache.
+    ``Page.go_back`` alone would wait for a load event, which such a page does not fire."""
+    page.evaluate("delete document.documentElement.dataset.arrival")
+    page.go_back(wait_until="commit")
+    return page.get_attribute("html[data-arrival]", "data-arrival") == "restored"
 
 
 @contextmanager
@@ -42,9 +56,8 @@ def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterato
     wrong: list[str] = []
 
     def logged(message: ConsoleMessage) -> None:
-        own_status = message.location["url"] == page.url and message.text.startswith(
-            "Failed to load resource"
-        )
+        is_own = urldefrag(message.location["url"]).url == urldefrag(page.url).url
+        own_status = is_own and message.text.startswith("Failed to load resource")
         # The caller checks the page's HTTP status.
         if message.type in ("error", "warning") and not own_status:
             wrong.append(f"{page.url}: the console says {message.text} ({message.location['url']})")
@@ -62,6 +75,7 @@ def tab(browser: Browser, url: str, cookie: str = "", **options: Any) -> Iterato
     ) as context:
         context.set_default_timeout(WAIT_MS)
         context.add_cookies([{"name": "gitquorum", "value": cookie, "url": url}] if cookie else [])
+        context.add_init_script(NOTE_ARRIVAL)
         context.on("request", asked)
         page = context.new_page()
         page.on("console", logged)

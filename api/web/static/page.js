@@ -17,6 +17,26 @@ async function load(address, signal) {
 
 all("main > .pending:not(:last-child)").forEach((preview) => preview.remove());
 
+// ---- Back may restore a page from memory, whatever its headers say. A private one stays invisible until the node has confirmed the access.
+// If the node does not answer, the page is shown, because it may hold typed text.
+
+const main = one("main");
+const CHECK_HIDES_MS = 2000;
+
+async function checkAccess() {
+  const show = () => main.removeAttribute("aria-busy");
+  const timer = setTimeout(show, CHECK_HIDES_MS);
+  const answer = await fetch(location.href, { method: "HEAD", headers: { Accept: "text/html" } }).catch(() => null);
+  clearTimeout(timer);
+  if ([401, 403, 404].includes(answer?.status)) location.reload();
+  else show();
+}
+
+if ("private" in main.dataset) {
+  addEventListener("pagehide", () => main.setAttribute("aria-busy", "true"));
+  addEventListener("pageshow", ({ persisted }) => persisted && checkAccess());
+}
+
 // ---- on a narrow screen, the row of tabs scrolls, and begins with the current tab in view.
 
 for (const tab of all(".repository nav [aria-current]")) {
