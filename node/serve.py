@@ -61,6 +61,7 @@ from node.crypto.tls import CertificateRefused, ServerCertificate
 from node.hooks.mirrors.targets import HttpTargets
 from node.hooks.receivers import HttpReceivers
 from node.membership.recall import recall
+from node.migrations.first_settings import STAYS_OPEN, migrate_settings
 from node.net.bulk.threads import allow_threads
 from node.net.dialer import Dialer
 from node.net.resolver import ADDRESSES
@@ -87,7 +88,6 @@ from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.hook_cursors import SqliteCursors
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
 from node.storage.journal.startup.reopen import Open, reopen_journal
 from node.storage.list_index import SqliteIndexFolder
 from node.storage.node_list import DiskFolder, load_nodes

@@ -12,10 +12,10 @@ from io import StringIO
 from pathlib import Path
 from typing import Concatenate, ParamSpec, TypeVar
 
+from node.migrations.first_journal import OLD_FORMAT, stored_format
 from node.storage.journal import inspection
 from node.storage.journal.schema import FILE_NAME, FOLDER_NAME, connect_reader, open_database
 from node.storage.journal.startup import file_check
-from node.storage.journal.startup.migration import OLD_FORMAT, stored_format
 
 T = TypeVar("T")
 P = ParamSpec("P")

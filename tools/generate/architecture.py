@@ -25,12 +25,13 @@ def layers() -> list[list[str]]:
 
 
 def unassigned() -> set[str]:
-    """Returns the modules that belong to no layer."""
+    """Returns the modules that belong to no layer.
+    The migrations span the layers, and have a contract of their own."""
     known = {".".join(module.split(".")[:2]) for layer in layers() for module in layer}
     found = {
         f"node.{path.stem}" for path in (*(ROOT / "node").glob("*.py"), *(ROOT / "node").glob("*/"))
     }
-    return found - known - {"node.__init__", "node.__pycache__"}
+    return found - known - {"node.__init__", "node.__pycache__", "node.migrations"}
 
 
 def rows() -> Iterator[str]:

@@ -10,9 +10,9 @@ from node.common.text.files import read_toml
 from node.config import plain
 from node.deploy.local import processes
 from node.deploy.local.home import Cluster
+from node.migrations.first_journal import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
+from node.migrations.first_settings import STAYS_OPEN, journal_format, keep_open
 from node.ports.errors import JournalRefused
-from node.storage.journal.startup.migration import ACCESS_REPOSITORY_EXISTS, OLD_FORMAT
-from node.storage.journal.startup.migration_settings import STAYS_OPEN, journal_format, keep_open
 
 
 def prepare_migration(cluster: Cluster, output: Output) -> None:

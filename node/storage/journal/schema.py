@@ -15,6 +15,7 @@ from functools import cache, partial
 from pathlib import Path
 from uuid import uuid4
 
+from node.migrations.first_journal import migrate
 from node.ports.errors import (
     DamagedPart,
     JournalDamaged,
@@ -29,7 +30,6 @@ from node.storage.journal.errors import DAMAGE, NO_MEMORY, check_pages, primary_
 from node.storage.journal.integrity.live_pages import check_live_pages
 from node.storage.journal.levels import FORMATS, apply_steps, format_of
 from node.storage.journal.startup import file_check
-from node.storage.journal.startup.migration import migrate
 from node.storage.journal.startup.scope import Scope
 from node.storage.journal.tables import epochs
 from node.storage.journal.tables.rows import row_sum

@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from node.migrations.first_journal import COPY_NAME, stored_format
 from node.ports.errors import JournalDamaged, JournalRefused
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.model.object_format import ObjectFormat
@@ -19,7 +20,6 @@ from node.storage.git.layout import config_of
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from node.storage.journal.journal import SqliteJournal
-from node.storage.journal.startup.migration import COPY_NAME, stored_format
 from node.storage.journal.tables.rows import row_sum
 from tests.compatibility.migration.sample import (
     JOURNAL,

@@ -13,9 +13,9 @@ from node.client.errors import CommandError
 from node.command.local.migration import missing_in_compose, prepare_migration
 from node.config import Config
 from node.deploy.local.home import BrokerChoice, Cluster, ClusterNode
+from node.migrations.first_settings import STAYS_OPEN, migrate_settings
 from node.peers.partition import Isolation
 from node.ports.errors import JournalRefused
-from node.storage.journal.startup.migration_settings import STAYS_OPEN, migrate_settings
 from tests.compatibility.migration.sample import open_journal, unpack
 from tests.support.asgi import ask
 from tests.support.fakes.command_cluster import Recorder
