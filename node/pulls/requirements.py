@@ -203,16 +203,24 @@ def _veto(access: AccessState, facts: MergeFacts, review: Review) -> Unmet:
     return Unmet(Requirement.VETO, f"Changes are requested by {name}, {way_out}")
 
 
+def why_never_counted(access: AccessState, facts: MergeFacts, name: str) -> str:
+    """Returns why no approval by this account would count, or an empty string."""
+    pull = facts.pull
+    if why := people.disqualification(access, pull, name, facts.repository, facts.makers):
+        return f"{name} {why}"
+    if not _is_listed(access, facts, name):
+        return f"the rule does not list {name} among the approvers"
+    return ""
+
+
 def _flaw(access: AccessState, facts: MergeFacts, approval: Review) -> str:
     """Returns why an approval does not count, or an empty string."""
     assert facts.assessment is not None
     pull = facts.pull
     name = people.present(access, approval.author)
     seen = Diff(approval.fork, approval.head)
-    if why := people.disqualification(access, pull, name, facts.repository, facts.makers):
-        return f"{name} {why}"
-    if not _is_listed(access, facts, name):
-        return f"the rule does not list {name} among the approvers"
+    if why := why_never_counted(access, facts, name):
+        return why
     if pull.pushed_oid != facts.head:
         author = people.present(access, pull.author)
         if people.may_write(access, author, facts.repository):

@@ -19,7 +19,7 @@ from node.pulls import people
 from node.pulls.commits import Assessment, Commits
 from node.pulls.edits import joined, with_base
 from node.pulls.records import NUMBER_MAX, Pull, Size, Summary, branch_ref
-from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge
+from node.pulls.requirements import Judgment, MergeFacts, approved_diffs, judge, why_never_counted
 from node.service.access.authorizer import Access
 from node.service.metadata.required import RequiredStatuses
 from node.service.metadata.statuses import of_commits
@@ -248,6 +248,17 @@ class PullReader:
             )
             facts = dataclasses.replace(facts, lock=lock)
         return Judged(facts, judge(self._access.state, who, facts))
+
+    async def barred(
+        self, register: Register, pull: Pull, who: Who, names: Iterable[str]
+    ) -> dict[str, str]:
+        """Returns those of the accounts whose approvals would not count, each with the reason.
+        The reasons are not for guests."""
+        pull = await self.with_pushers(register, pull)
+        facts = await self.facts(register, pull, who, None, is_squash=False)
+        facts = dataclasses.replace(facts, makers=await self._makers_in(register, pull))
+        reasons = {name: why_never_counted(self._access.state, facts, name) for name in names}
+        return {name: why for name, why in reasons.items() if why}
 
     def has_branches(self, register: Register, pull: Pull) -> bool:
         return pull.is_open and all(tip_of(register, each) for each in (pull.head, pull.base))

@@ -1,8 +1,8 @@
 """Opens, edits, closes and reopens pull requests, and asks for their reviews."""
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Literal
 
 from msgspec import UNSET, UnsetType
@@ -27,6 +27,7 @@ from node.pulls.edits import (
     with_base,
 )
 from node.pulls.records import NUMBER_MAX, OPEN_MAX, REVIEWERS_MAX, Pull
+from node.pulls.stale import check_seen
 from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import adds_commits
 from node.service.pulls.pushers import Pushers
@@ -58,6 +59,8 @@ class Changes:
     base: str | None = None
     draft: bool | None = None
     state: Literal["open", "closed"] | None = None
+    seen: Mapping[str, str] = field(default_factory=dict)
+    """The fingerprints of the values that ``title``, ``body`` and ``base`` are meant to replace."""
 
 
 class Requests:
@@ -129,6 +132,7 @@ class Requests:
             stored = await self._writer.read(attempt, number)
             pull = await self._reader.with_pushers(register, stored.pull)
             edited = Edited(_with_fields(pull, changes))
+            check_seen(changes.seen, editable_fields(pull), editable_fields(edited.pull))
             if edited.pull == pull:
                 return Written(edited, register, None)
 
@@ -289,6 +293,10 @@ class Requests:
         return await self._writer.run(caller, Right.ADMIN, COUNTER_REF, once)
 
 
+def editable_fields(pull: Pull) -> dict[str, str]:
+    return {"title": pull.title, "body": pull.body or "", "base": pull.base}
+
+
 def _with_fields(pull: Pull, changes: Changes) -> Pull:
     if changes.title is not None:
         pull = replace(pull, title=checked_title(changes.title))
@@ -314,8 +322,8 @@ def _with_fields(pull: Pull, changes: Changes) -> Pull:
     return pull
 
 
-def _required_tip(register: Register, branch: str, field: str) -> Oid:
+def _required_tip(register: Register, branch: str, role: str) -> Oid:
     tip = tip_of(register, branch)
     if tip is None:
-        raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(field))
+        raise EditRefused(f"there is no branch {branch[:200]!r}: push it first", invalid(role))
     return tip

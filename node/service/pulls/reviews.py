@@ -24,6 +24,7 @@ from node.pulls.records import (
     number_of_id,
 )
 from node.pulls.requirements import standing_verdicts
+from node.pulls.stale import check_text_seen
 from node.service.access.authorizer import Access
 from node.service.pulls.former_bases import FormerBases
 from node.service.pulls.reads import PullReader
@@ -217,13 +218,16 @@ class Reviews:
                 self._require_reach(attempt, replace(pull, base=base))
 
     async def set_text(
-        self, caller: Caller, number: int, identifier: int, body: str
+        self, caller: Caller, number: int, identifier: int, body: str, seen: str | None = None
     ) -> Written[Reviewed]:
-        """Replaces a review's text. An admin may remove the text of anybody's review."""
+        """Replaces a review's text. An admin may remove the text of anybody's review.
+        ``seen`` is the fingerprint of the text that the caller means to replace."""
 
-        async def change(attempt: Attempt, _: Stored, edited: Edited) -> Reviewed:
+        async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Reviewed:
             review = review_of(edited.pull.reviews, identifier)
             self._require_author(attempt, review.author, or_admin=not body.strip())
+            texts = await self._store.comments(attempt.register, stored, [identifier])
+            check_text_seen(seen, texts[0].body if texts else "", body)
             if body.strip():
                 comment = _comment(attempt, identifier, body, kind="review")
                 edited.put(replace(comment, created_ms=review.at_ms))
@@ -289,13 +293,15 @@ class Reviews:
             raise AccessRefused(Decision(Ruling.FORBIDDEN, attempt.who, reason))
 
     async def edit_comment(
-        self, caller: Caller, identifier: int, kind: Kind, body: str
+        self, caller: Caller, identifier: int, kind: Kind, body: str, seen: str | None = None
     ) -> Written[Commented]:
+        """``seen`` is as in ``set_text``."""
         _check_text(body)
 
         async def change(attempt: Attempt, stored: Stored, edited: Edited) -> Commented:
             comment = await self._find(attempt, stored, identifier, kind)
             self._require_author(attempt, comment.author, or_admin=False)
+            check_text_seen(seen, comment.body, body)
             if body != comment.body:
                 comment = replace(comment, body=body, updated_ms=attempt.now_ms)
                 edited.put(comment)

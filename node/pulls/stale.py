@@ -1,0 +1,39 @@
+"""Refuses an edit of a text that has changed since its editor read it."""
+
+from collections.abc import Mapping
+from hashlib import sha256
+
+from node.ports.errors import EditRefused
+
+
+class StaleEdit(EditRefused):
+    """The edit would replace texts that its author has not seen."""
+
+    def __init__(self, present: Mapping[str, str]) -> None:
+        super().__init__("another edit was saved after you had begun yours")
+        self.present = present
+        """Those texts, by the names of their fields."""
+
+
+def fingerprint(text: str) -> str:
+    """A browser sends a text back with its own kind of line break."""
+    lines = text.replace("\r\n", "\n").replace("\r", "\n")
+    return sha256(lines.encode(errors="replace")).hexdigest()[:16]
+
+
+def check_seen(seen: Mapping[str, str], present: Mapping[str, str], new: Mapping[str, str]) -> None:
+    """``seen`` has the fingerprints of the fields that the editor wants to replace.
+    Raises ``StaleEdit`` if one of them has changed, unless it has the new value already."""
+    unseen = {
+        name: present[name]
+        for name, shown in seen.items()
+        if fingerprint(present[name]) not in (shown, fingerprint(new[name]))
+    }
+    if unseen:
+        raise StaleEdit(unseen)
+
+
+def check_text_seen(seen: str | None, present: str, new: str) -> None:
+    """Like ``check_seen``, for the text of a comment or a review. ``None`` replaces any text."""
+    if seen is not None:
+        check_seen({"body": seen}, {"body": present}, {"body": new})
