@@ -46,7 +46,8 @@ from node.deploy.env_file import append_env, assignment, read_env
 from node.deploy.local import shared_keys
 from node.deploy.local.brokers import passwords
 from node.deploy.local.home import SSH_ABOVE, BrokerChoice, Cluster, Home
-from node.deploy.local.init import NEW_CLUSTER, check_name, toml_string
+from node.deploy.local.init import check_name
+from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
 from node.deploy.observability import containers as watchers
 from node.deploy.observability.receiver import Receiver
 from node.protocol.model.ids import NodeId
@@ -342,36 +343,25 @@ class _Project:
             f"amqp://{node}:{self._passwords[node]}@{host}:5672/{quote(VHOST, safe='')}"
             for host in _brokers(kind)
         ]
-        lines = [
-            (
-                "# Made by gitquorum init --compose, which makes it again if it is removed, "
-                "and otherwise leaves it alone."
-            ),
-            "# Every setting is described in: gitquorum manual reference/settings",
-            f"node_id = {toml_string(node)}",
-            f"cluster = {toml_string(self._options.name)}",
-            'data_dir = "/data"',
-            'private_key = "key.pem"',
-            f"access = {toml_string(self._options.access)}",
-            (
-                "plaintext = true  # between the containers; "
-                "their ports are published on 127.0.0.1 only"
-            ),
-            'transport = "amqp"',
-            f"amqp_url = {toml_string(','.join(urls))}",
-            f"queue_type = {toml_string(kind)}",
-            *NEW_CLUSTER,
-        ]
-        for peer, public in keys.items():
-            url = toml_string(f"http://{peer}:{NODE_PORT}")
-            lines += [
-                "",
-                "[[members]]",
-                f"id = {toml_string(peer)}",
-                f"url = {url}",
-                f"public_keys = [{toml_string(public)}]",
-            ]
-        return "\n".join(lines) + "\n"
+        settings = {
+            "node_id": node,
+            "cluster": self._options.name,
+            "data_dir": "/data",
+            "private_key": "key.pem",
+            "access": self._options.access,
+            "plaintext": True,
+            "transport": "amqp",
+            "amqp_url": ",".join(urls),
+            "queue_type": kind,
+            **NEW_CLUSTER,
+            "members": [
+                {"id": peer, "url": f"http://{peer}:{NODE_PORT}", "public_keys": [public]}
+                for peer, public in keys.items()
+            ],
+        }
+        comments = {"plaintext": "between the containers; ports are published on 127.0.0.1 only"}
+        remark = "That command makes this file again if it is removed, and never changes it."
+        return settings_toml(settings, "gitquorum init --compose", comments, remark)
 
     def _make_broker(self, kind: Kind) -> None:
         self._broker.mkdir(mode=0o700, exist_ok=True)

@@ -32,7 +32,8 @@ from node.common.platform.installation import NODE_FOLDER
 from node.config import Member
 from node.crypto.keys import write_private
 from node.deploy.local import shared_keys
-from node.deploy.local.init import NEW_CLUSTER, NODES_MAX, check_name, toml_string
+from node.deploy.local.init import NODES_MAX, check_name
+from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
 from node.net.listeners import ALL, ALL_IPV4
 from node.storage.files import write_private_text
 from node.storage.gitignore import ignore_folder
@@ -134,35 +135,25 @@ def _folders(urls: Sequence[str]) -> list[str]:
 def _node_toml(
     me: Member, members: Sequence[Member], cluster: str, settings: Mapping[str, Any], made_by: str
 ) -> str:
-    lines = [
-        f"# Made by {made_by}. Every setting is described in: gitquorum manual reference/settings",
-        f"node_id = {toml_string(me.id)}",
-        f"cluster = {toml_string(cluster)}",
-        f"host = {toml_string(listen_host(me.url))}",
-        f"port = {urlsplit(me.url).port or 443}",
-    ]
-    if "ssh_port" not in settings:
-        lines.append("# ssh_port = 3021  # turns on git over SSH; see: gitquorum manual use/git")
-    for name, value in settings.items():
-        lines.append(f"{name} = {toml_string(value) if isinstance(value, str) else value}")
-    lines += [
-        'data_dir = "data"',
-        'private_key = "key.pem"',
-        'tls_certificate = "cert.pem"',
-        'tls_key = "tls.pem"',
-        'mutual_tls = "strict"',
-        'access = "tokens"',
-        *NEW_CLUSTER,
-    ]
-    for member in members:
-        lines += [
-            "",
-            "[[members]]",
-            f"id = {toml_string(member.id)}",
-            f"url = {toml_string(member.url)}",
-        ]
-        lines.append(f"public_keys = [{toml_string(member.public_keys[0])}]")
-    return "\n".join(lines) + "\n"
+    complete = {
+        "node_id": me.id,
+        "cluster": cluster,
+        "host": listen_host(me.url),
+        "port": urlsplit(me.url).port or 443,
+        **settings,
+        "data_dir": "data",
+        "private_key": "key.pem",
+        "tls_certificate": "cert.pem",
+        "tls_key": "tls.pem",
+        "mutual_tls": "strict",
+        "access": "tokens",
+        **NEW_CLUSTER,
+        "members": [
+            {"id": each.id, "url": each.url, "public_keys": each.public_keys} for each in members
+        ],
+    }
+    ssh_hint = "ssh_port = 3021  # turns on git over SSH; see: gitquorum manual use/git"
+    return settings_toml(complete, made_by, remark="" if "ssh_port" in settings else ssh_hint)
 
 
 def listen_host(url: str) -> str:

@@ -32,7 +32,7 @@ from node.crypto.invitations import InvitationText, JoinRequest, Welcome
 from node.crypto.keys import KeyRefused, public_text, read_private, write_private
 from node.deploy.local import processes
 from node.deploy.local.home import ClusterNode
-from node.deploy.local.init import settings_toml
+from node.deploy.local.settings_file import settings_toml
 from node.deploy.machines import (
     PROGRAM,
     UNIT,

@@ -20,8 +20,7 @@ from node.crypto.keys import public_text, read_private, write_private
 from node.deploy.local import brokers, grow, processes, regions, shared_keys
 from node.deploy.local.folders import is_lost, newest_list
 from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
-from node.deploy.local.init import settings_toml
-from node.deploy.local.settings_file import set_members
+from node.deploy.local.settings_file import set_members, settings_toml
 from node.storage.files import write_private_text
 
 Member = dict[str, Any]

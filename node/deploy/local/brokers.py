@@ -193,7 +193,7 @@ def _candidates(wanted: str) -> Iterator[str]:
 def configure(home: Home, cluster: Cluster, choice: BrokerChoice) -> None:
     """Writes the broker's address into each node's configuration."""
     from broker.topology import VHOST
-    from node.deploy.local.init import set_transport
+    from node.deploy.local.settings_file import set_transport
 
     if choice.kind == "url" and urlsplit(choice.wanted).username in {
         node.id for node in cluster.nodes

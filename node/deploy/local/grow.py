@@ -21,7 +21,8 @@ from node.command.output import Output
 from node.common.text.files import read_toml
 from node.deploy.local import brokers, git_credentials, processes, regions, shared_keys
 from node.deploy.local.home import METRICS_ABOVE, SSH_ABOVE, Cluster, ClusterNode, Home
-from node.deploy.local.init import NODES_MAX, make_files, port_offset, settings_toml
+from node.deploy.local.init import NODES_MAX, make_files, port_offset
+from node.deploy.local.settings_file import settings_toml
 from node.deploy.observability.programs import prometheus_text
 from node.storage.files import write_private_text
 from node.storage.node_list import load_nodes

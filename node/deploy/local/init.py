@@ -2,20 +2,15 @@
 lists all public keys.
 
 Existing files are overwritten only if ``force`` is set. That option deletes the cluster's old keys
-and data, including all repositories. ``set_transport`` changes only the two broker lines of a
-``node.toml``, so it preserves the user's own settings.
+and data, including all repositories.
 """
 
-import json
 import re
 import shutil
-import tomllib
-from collections.abc import Mapping, Sequence
-from pathlib import Path
+from collections.abc import Mapping
 from typing import Any
 
 from node.client.errors import CommandError, Exit
-from node.common.text.files import read_text, read_toml
 from node.crypto.keys import write_private
 from node.deploy.local import shared_keys
 from node.deploy.local.home import (
@@ -27,6 +22,7 @@ from node.deploy.local.home import (
     Home,
 )
 from node.deploy.local.regions import ACCESS_MAX_AGE_S, url_from
+from node.deploy.local.settings_file import NEW_CLUSTER, settings_toml
 from node.storage.files import write_private_text
 
 NODES_MAX = 30
@@ -35,26 +31,12 @@ In a local cluster, each node is a process on this machine."""
 
 PORT = 3001
 
-NEW_CLUSTER = (
-    (
-        "# Initial values. Change them later with gitquorum node replicas and gitquorum "
-        "repo trash --days."
-    ),
-    "replicas = 3",
-    "trash_days = 7",
-)
-"""Settings for a new cluster's ``node.toml``.
-Making them defaults would change the behavior of upgraded clusters."""
-
-OTHER_REGION = (
-    "",
-    (
-        "# This node is outside the home region. While it is cut off, "
-        "it keeps using the permissions that it has, for a day."
-    ),
-    "existing_cluster = true",
-    f"access_max_age_s = {ACCESS_MAX_AGE_S}",
-)
+OTHER_REGION = {"existing_cluster": True, "access_max_age_s": ACCESS_MAX_AGE_S}
+"""The settings of a node outside the home region."""
+COMMENTS = {
+    "access_max_age_s": "while this region is cut off, the node keeps its permissions for a day",
+    "transport": "set by gitquorum up, according to the broker that was chosen",
+}
 
 
 def init(
@@ -151,105 +133,28 @@ def make_files(place: ClusterNode) -> str:
 def node_toml(place: ClusterNode, cluster: Cluster, keys: dict[str, str], access: str) -> str:
     """The configuration of one node; paths are relative to the file's folder."""
     joins = place.region != cluster.nodes[0].region
-    head = [
-        (
-            "# Made by gitquorum init. Every setting is described in: gitquorum manual "
-            "reference/settings;"
-        ),
-        "# the environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file.",
-        f"node_id = {toml_string(place.id)}",
-        f"cluster = {toml_string(cluster.name)}",
-        'host = "127.0.0.1"',
-        f"port = {place.port}",
-        *([f"ssh_port = {place.port + SSH_ABOVE}"] if access != "open" else []),
-        f"metrics_port = {place.metrics_port}",
-        f"data_dir = {toml_string(place.data.name)}",
-        f"private_key = {toml_string(place.key.name)}",
-        f"access = {toml_string(access)}",
-        *NEW_CLUSTER,
-        *(OTHER_REGION if joins else ()),
-        "",
-        "# Set by gitquorum up: it follows the broker that was chosen.",
-        'transport = "direct"',
-    ]
-    members = [
-        [
-            "",
-            "[[members]]",
-            f"id = {toml_string(peer.id)}",
-            f"url = {toml_string(url_from(cluster, place.region, peer))}",
-            f"public_keys = [{toml_string(keys[peer.id])}]",
-        ]
+    settings: dict[str, Any] = {
+        "node_id": place.id,
+        "cluster": cluster.name,
+        "host": "127.0.0.1",
+        "port": place.port,
+        **({"ssh_port": place.port + SSH_ABOVE} if access != "open" else {}),
+        "metrics_port": place.metrics_port,
+        "data_dir": place.data.name,
+        "private_key": place.key.name,
+        "access": access,
+        **NEW_CLUSTER,
+        **(OTHER_REGION if joins else {}),
+        "transport": "direct",
+    }
+    settings["members"] = [
+        {
+            "id": peer.id,
+            "url": url_from(cluster, place.region, peer),
+            "public_keys": [keys[peer.id]],
+        }
         for peer in cluster.nodes
         if joins or peer.region == place.region
     ]
-    return "\n".join([*head, *(line for member in members for line in member)]) + "\n"
-
-
-def set_transport(path: Path, amqp_url: str | None) -> None:
-    """Points one ``node.toml`` at a broker, or at the direct transport if ``amqp_url`` is ``None``.
-    Keeps all other lines."""
-    read_toml(path)  # checks the syntax; an error names the file
-    lines = [line for line in read_text(path).splitlines() if not re.match(r"amqp_url\s*=", line)]
-    if amqp_url is None:
-        wanted = ['transport = "direct"']
-    else:
-        wanted = ['transport = "amqp"', f"amqp_url = {toml_string(amqp_url)}"]
-    at = next(
-        (number for number, line in enumerate(lines) if re.match(r"transport\s*=", line)), None
-    )
-    if at is None:
-        at = next((number for number, line in enumerate(lines) if line.startswith("[")), len(lines))
-        lines.insert(at, "")
-    lines[at : at + 1] = wanted
-    text = "\n".join(lines) + "\n"
-    parsed = tomllib.loads(text)
-    if (
-        parsed.get("transport") != ("direct" if amqp_url is None else "amqp")
-        or parsed.get("amqp_url") != amqp_url
-    ):
-        raise CommandError(
-            f"{path} could not be changed; set transport and amqp_url in it manually, "
-            "then try again"
-        )
-    if text != read_text(path):
-        write_private_text(path, text)
-
-
-def settings_toml(settings: Mapping[str, Any], made_by: str) -> str:
-    """Renders a ``node.toml``. Settings may be scalars, lists of scalars, or lists of tables."""
-    tables = {
-        name: rows
-        for name, rows in settings.items()
-        if isinstance(rows, list) and rows and isinstance(rows[0], dict)
-    }
-    return (
-        f"# Made by {made_by}. Every setting is described in: gitquorum manual "
-        "reference/settings\n"
-        + _toml_pairs({name: value for name, value in settings.items() if name not in tables})
-        + "".join(_toml_tables(name, rows) for name, rows in tables.items())
-    )
-
-
-def _toml_tables(name: str, rows: Sequence[Mapping[str, Any]]) -> str:
-    return "".join(f"\n[[{name}]]\n{_toml_pairs(row)}" for row in rows)
-
-
-def _toml_pairs(values: Mapping[str, Any]) -> str:
-    return "".join(f"{name} = {_toml_value(value)}\n" for name, value in values.items())
-
-
-def _toml_value(value: object) -> str:
-    if isinstance(value, dict):
-        return (
-            "{"
-            + ", ".join(f"{toml_string(key)} = {_toml_value(each)}" for key, each in value.items())
-            + "}"
-        )
-    return json.dumps(value, ensure_ascii=False)
-
-
-def toml_string(text: str) -> str:
-    """Quotes a TOML basic string.
-    For the values used here (no lone surrogates, no U+007F), JSON's syntax is the same."""
-    return json.dumps(text, ensure_ascii=False)
+    remark = "The environment (GITQUORUM_PREPARE_TIMEOUT_S=5 …) overrides this file."
+    return settings_toml(settings, "gitquorum init", COMMENTS, remark)

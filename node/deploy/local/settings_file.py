@@ -1,67 +1,89 @@
-"""Changes an existing ``node.toml``, and leaves its other lines and its comments as they are."""
+"""Makes a ``node.toml``, or changes one and keeps its other lines and its comments."""
 
-import re
 import tomllib
-from collections.abc import Mapping, Sequence
-from contextlib import suppress
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Any
 
 from node.client.errors import CommandError
 from node.common.text.files import read_text, read_toml
-from node.deploy.local.init import settings_toml
 from node.storage.files import write_private_text
 
-_TABLE = re.compile(r"^(?=\[)", re.MULTILINE)
+NEW_CLUSTER = {"replicas": 3, "trash_days": 7}
+"""The settings that every new cluster starts with."""
+
+_REFERENCE = "Every setting is described in: gitquorum manual reference/settings"
+_COMMENTS = {
+    "replicas": "initial value; change it with gitquorum node replicas",
+    "trash_days": "initial value; change it with gitquorum repo trash --days",
+}
+
+
+def settings_toml(
+    settings: Mapping[str, Any],
+    made_by: str,
+    comments: Mapping[str, str] | None = None,
+    remark: str = "",
+) -> str:
+    """Returns the text of a ``node.toml``.
+    ``comments`` explain single settings, and ``remark`` is a comment at the top."""
+    import tomlkit  # only the commands that write a file need it
+
+    document = tomlkit.document()
+    document.add(tomlkit.comment(f"Made by {made_by}. {_REFERENCE}"))
+    if remark:
+        document.add(tomlkit.comment(remark))
+    document.update(settings)
+    for name, comment in {**_COMMENTS, **(comments or {})}.items():
+        if name in settings:
+            document.item(name).comment(comment)
+    return document.as_string()
 
 
 def set_values(file: Path, values: Mapping[str, Any]) -> None:
-    """Sets top-level settings. Raises ``CommandError``."""
-    head, *tables = _TABLE.split(read_text(file))
-    for name in values:
-        head = _without(head, name)
-    text = "".join((head.rstrip("\n"), "\n", _rendered(values), "\n", *tables))
-    _write(file, text, read_toml(file) | dict(values), f"set {', '.join(values)} yourself")
+    """Sets top-level settings."""
+    with _edited(file) as settings:
+        settings.update(values)
+
+
+def set_transport(file: Path, amqp_url: str | None) -> None:
+    """Points a node at a broker, or at the direct transport if ``amqp_url`` is ``None``."""
+    with _edited(file) as settings:
+        if amqp_url is None:
+            settings["transport"] = "direct"
+            settings.pop("amqp_url", None)
+        else:
+            settings["transport"] = "amqp"
+            settings["amqp_url"] = amqp_url
 
 
 def set_members(file: Path, members: Sequence[Mapping[str, Any]]) -> None:
-    """Replaces or adds these entries in the ``members`` setting. Raises ``CommandError``."""
-    names = {each["id"] for each in members}
-    before = read_toml(file)
-    text = ""
+    """Replaces or adds these entries in the ``members`` setting."""
+    with _edited(file) as settings:
+        listed = settings["members"]
+        names = [each["id"] for each in listed]
+        for member in members:
+            if member["id"] in names:
+                listed[names.index(member["id"])] = member
+            else:
+                listed.append(member)
+
+
+@contextmanager
+def _edited(file: Path) -> Iterator[dict[str, Any]]:
+    """Yields the file's settings, and saves them if they have changed.
+    Raises ``InvalidFile`` and ``CommandError``."""
+    import tomlkit
+
+    read_toml(file)  # checks the syntax; an error names the file
+    before = read_text(file).removesuffix("\n") + "\n"  # tomlkit may move the last line
+    document = tomlkit.parse(before)
+    yield document
+    after = document.as_string()
     with suppress(tomllib.TOMLDecodeError):
-        head, *tables = _TABLE.split(read_text(file))
-        kept = (
-            each
-            for each in tables
-            if tomllib.loads(each).get("members", [{}])[0].get("id") not in names
-        )
-        text = "".join((head, *kept)).rstrip("\n") + "\n" + _rendered({"members": members})
-    wanted = before | {
-        "members": [*(each for each in before["members"] if each["id"] not in names), *members]
-    }
-    _write(file, text, wanted, "write its members as [[members]] tables, and try again")
-
-
-def _without(head: str, name: str) -> str:
-    """Removes an assignment.
-    It may span several lines, and ends with the first line that completes it."""
-    if found := re.search(rf"^[ \t]*{name}[ \t]*=", head, re.MULTILINE):
-        lines = head[found.start() :].splitlines(keepends=True)
-        for count in range(1, len(lines) + 1):
-            with suppress(tomllib.TOMLDecodeError):
-                tomllib.loads("".join(lines[:count]))
-                return "".join((head[: found.start()], *lines[count:]))
-    return head
-
-
-def _rendered(values: Mapping[str, Any]) -> str:
-    return settings_toml(values, "").partition("\n")[2]
-
-
-def _write(file: Path, text: str, wanted: Mapping[str, Any], advice: str) -> None:
-    with suppress(tomllib.TOMLDecodeError):
-        if tomllib.loads(text) == wanted:
-            write_private_text(file, text)
+        if tomllib.loads(after) == document.unwrap():
+            if after != before:
+                write_private_text(file, after)
             return
-    raise CommandError(f"{file} could not be changed: {advice}")
+    raise CommandError(f"{file} could not be changed; put its [[members]] last, and try again")

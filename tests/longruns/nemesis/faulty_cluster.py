@@ -31,9 +31,10 @@ from node.common.text.files import read_toml
 from node.crypto.host_keys import read_host_keys
 from node.deploy.local import regions, shared_keys
 from node.deploy.local.home import SSH_ABOVE, Cluster, ClusterNode, Home
-from node.deploy.local.init import init, make_files, settings_toml
+from node.deploy.local.init import init, make_files
 from node.deploy.local.processes import node_command, node_environment
 from node.deploy.local.rabbitmq import PrivateRabbitmq, server_script
+from node.deploy.local.settings_file import settings_toml
 from node.protocol.model.ids import NodeId
 from node.storage.files import write_private_text
 from tests.longruns.nemesis.proxy import BROKER, Network

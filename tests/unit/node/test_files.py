@@ -15,7 +15,8 @@ from node.crypto.keys import public_text, read_hook_key, read_private
 from node.crypto.tls import ServerCertificate
 from node.deploy.local import shared_keys
 from node.deploy.local.home import Home
-from node.deploy.local.init import init, set_transport
+from node.deploy.local.init import init
+from node.deploy.local.settings_file import set_transport
 from tests.support.fakes.access_node import AccessNode
 from tests.support.fakes.canned_server import answering
 from tests.support.fakes.command_cluster import Recorder

@@ -12,7 +12,7 @@ import pytest
 from node.access.credentials import sessions
 from node.access.records import RecordRefused
 from node.config import Issuer
-from node.deploy.local.init import settings_toml
+from node.deploy.local.settings_file import settings_toml
 from node.protocol.model.names import RepositoryName
 from node.service.access import code_flow
 from node.service.read.reads import Consistency

@@ -1,6 +1,7 @@
 """``gitquorum init`` writes a valid configuration for every node, and overwrites nothing unless
 forced."""
 
+import re
 import stat
 from pathlib import Path
 
@@ -11,7 +12,8 @@ from node.common.text.files import read_toml
 from node.config import Config
 from node.crypto.keys import Keyring, read_private
 from node.deploy.local.home import Home
-from node.deploy.local.init import init, set_transport
+from node.deploy.local.init import init
+from node.deploy.local.settings_file import set_transport
 from node.protocol.model.ids import NodeId
 
 
@@ -100,7 +102,7 @@ def test_setting_the_broker_changes_two_lines_and_keeps_manual_edits(home: Home)
 
 def test_setting_the_broker_works_if_the_config_has_no_transport_line(home: Home) -> None:
     path = init(home).nodes[0].config
-    path.write_text(path.read_text().replace('transport = "direct"\n', ""))
+    path.write_text(re.sub(r"transport = .*\n", "", path.read_text()))
     set_transport(path, "amqp://a:b@127.0.0.1/v")
     assert Config.from_file(path).amqp_url == "amqp://a:b@127.0.0.1/v"
 
