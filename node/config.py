@@ -806,7 +806,7 @@ class Config(BaseSettings):
         ),
     )
     trash_days: int = Field(
-        default=0,
+        default=7,
         ge=0,
         le=3650,
         description=(
