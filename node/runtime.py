@@ -819,7 +819,6 @@ class Administration:
             pushes=git.pushes,
         )
         issuers = [issuer.name for issuer in config.issuers]
-        hooks = placement.hooks.exchange
         levels = storage.journal.levels
         self.edits = AccessEdits(
             access=access,
@@ -827,7 +826,6 @@ class Administration:
             writes=writes,
             writer=writer,
             issuers=issuers,
-            hooks=hooks,
             levels=levels,
             tasks=base.tasks,
         )

@@ -34,7 +34,7 @@ from node.access.edit import (
     stamped,
     storable,
 )
-from node.access.hooks.hooks import Deleted, Hook
+from node.access.hooks.hooks import Deleted
 from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
@@ -53,7 +53,6 @@ from node.catalog import hook_edits, restoration, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
-from node.hooks.exchange import Exchange
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
 from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -135,11 +134,9 @@ class AccessEdits:
         writes: Writes,
         writer: ListWriter,
         issuers: Sequence[str],
-        hooks: Exchange,
         levels: LevelStore,
         tasks: Tasks,
     ) -> None:
-        self._hooks = hooks
         self._levels = levels
         self._access = access
         self._reads = reads
@@ -541,8 +538,6 @@ class AccessEdits:
                         "fork it to another name"
                     )
                 check_level(record, self._levels.current.active)
-                if isinstance(record, Hook):
-                    self._hooks.check_all_able()
                 if "/" not in name or record is None:
                     continue
                 is_unlisted = lists.complete and not lists.holder(name)
