@@ -503,8 +503,8 @@ class Base:
         add_trace = self.traces.add if config.otlp_url else None
         transactions = Transactions(journal, clock, report, add_trace)
         transfers = Transfers(config.move_bytes_per_s, clock, transactions)
-        files = FileCopies(config, cluster.peers, journal, store.files, transfers)
-        in_bucket = BucketCopies(adapters.bucket, journal, files)
+        files = FileCopies(config, cluster.peers, store.files, transfers)
+        in_bucket = BucketCopies(adapters.bucket, files)
         self.availability = FileAvailability(env, storage, cluster.peers, files, in_bucket)
         activity = NodeActivity(transactions, transfers, files, report, Alarms())
         self.parts = (env, storage, cluster, activity)
@@ -830,7 +830,7 @@ class Administration:
             tasks=base.tasks,
         )
         self.part_removal = PartRemoval(config.me, cluster, access, writer)
-        self.token_removal = TokenRemoval(env, levels, cluster, access, writer)
+        self.token_removal = TokenRemoval(env, cluster, access, writer)
         self.cleanup = Cleanup(access, self.edits, cluster.peers)
         self.names = NameService(
             env=env,
@@ -1013,9 +1013,7 @@ class RepositoryServices:
     ) -> None:
         env, storage, cluster, activity = base.parts
         names = admin.names
-        self.owners = OwnerRenames(
-            env, cluster.catalog, storage.journal.levels, access, admin.writer, names.transitions
-        )
+        self.owners = OwnerRenames(env, cluster.catalog, access, admin.writer, names.transitions)
         self.forks = Forks(
             env=env,
             storage=storage,
@@ -1068,7 +1066,7 @@ class AdminServices:
         edits = admin.edits
         self.hooks = HookService(env.clock, levels, access, edits, placement.hooks)
         self.mirrors = MirrorService(cluster, levels, access, self.hooks, placement.hooks)
-        self.sign_ins = SignIns(env.config, levels, access, edits, git.directory, admin.writer)
+        self.sign_ins = SignIns(env.config, access, edits, git.directory, admin.writer)
         self.restorations = Restorations(env, storage, access, admin.writer)
         self.access_log = AccessLogReader(replication.history, replication.old_records, git.reads)
         self.offboarding = Offboarding(

@@ -39,8 +39,7 @@ _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
 def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
-    """Whether to advertise bundles.
-    All nodes must be able to forward requests, so the cluster level must be at least 2."""
+    """Whether to advertise bundles."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
     return fits and service.access.state.lists.enabled and not region_of(name)
 

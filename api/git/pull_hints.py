@@ -39,7 +39,7 @@ async def hints(
         return ""
     branches = [each for each in commands if each.ref.startswith(_HEADS) and not each.deletes]
     register = service.reads.peek(name)
-    if not (branches and register and service.pulls.advice.is_available):
+    if not (branches and register):
         return ""
 
     refused = {ref for ref, _ in outcome.rejections}

@@ -10,7 +10,6 @@ from msgspec import Meta, Struct
 from api.github.request import ApiRequest
 from api.problems import problem
 from node.access.rules import Right
-from node.protocol.features import Feature
 from node.service.metadata.records import Origin
 
 _Text = Annotated[str, Meta(min_length=1, max_length=255)]
@@ -41,8 +40,3 @@ def imported_in_query(req: ApiRequest) -> Imported | None:
 
 async def check_importer(req: ApiRequest) -> None:
     await req.service.access.require(req.by, Right.ADMIN, req.register.repository)
-    refusal = Feature.IMPORTED_RELEASES.refusal(
-        "An imported release", req.service.status.state().levels.active
-    )
-    if refusal:
-        raise problem("invalid-request", f"{refusal}.")

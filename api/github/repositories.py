@@ -25,7 +25,6 @@ from node.github import repositories as shapes
 from node.github.values import Json, timestamp
 from node.ports.errors import AccessRefused, QuotaExceeded
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId, number_of
 from node.protocol.model.names import RepositoryName, check_owner
 from node.protocol.model.register import Register
@@ -186,7 +185,7 @@ async def create(req: ApiRequest) -> Response:
 
 async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewRepository) -> None:
     """Writes the settings and the README of a new repository."""
-    visibility = _visibility(new, asked)
+    visibility = _visibility(asked)
     if (visibility != "private" or asked.description) and not new.service.access.open:
         patch = {str(name).lower(): {**patch_for(visibility), "about": asked.description or ""}}
         outcome = await new.service.edits.edit(new.by, patch)
@@ -200,12 +199,9 @@ async def _initialize(new: ApiRequest, name: RepositoryName, asked: _NewReposito
         await contents.write_file("put_file", put)
 
 
-def _visibility(req: ApiRequest, asked: _NewRepository) -> Visibility:
-    """Below the level that has internal repositories, ``internal`` means private, as it does on the
-    nodes of 0.4.0."""
+def _visibility(asked: _NewRepository) -> Visibility:
     if asked.visibility == "internal":
-        levels = req.service.status.state().levels
-        return "internal" if levels.allows(Feature.INTERNAL_REPOSITORIES) else "private"
+        return "internal"
     if asked.visibility:
         return "public" if asked.visibility == "public" else "private"
     return "public" if asked.private is False else "private"

@@ -75,9 +75,9 @@ CREATE_BODY = {
             "maxLength": FULL_NAME_LENGTH_MAX,
             "description": (
                 "owner/name. Each is a letter or digit and up to 63 letters, digits, '.', "
-                "'_' or '-', without '..', and not ending in .git, .lock or a dot. From cluster "
-                "level 2, the name may also begin with '.' or '_', and from level 8 it may have "
-                "100 characters. Names are case-insensitive."
+                "'_' or '-', without '..', and not ending in .git, .lock or a dot. The name may "
+                "also begin with '.' or '_', and may have 100 characters. "
+                "Names are case-insensitive."
             ),
         },
         "head": {
@@ -93,8 +93,7 @@ CREATE_BODY = {
                 {"type": "null"},
             ],
             "description": (
-                "The hash function that names its objects. If omitted, the first push decides. "
-                "sha256 needs cluster level 3."
+                "The hash function that names its objects. If omitted, the first push decides."
             ),
         },
         "from": {
@@ -315,9 +314,6 @@ class RepositoryWriteRoutes:
         """Start removing unreachable objects. Pushes continue meanwhile.
         ``GET`` on this path shows whether it has finished."""
         asked = await read_json(request, SweepRepository, self._config)
-        refusal = self._service.sweeps.refuses_keeping()
-        if refusal and asked.delete_orphans is False:
-            raise problem("invalid-request", f"{name} was not swept: {refusal}.")
         orphans = asked.delete_orphans is True
         outcome = await self._service.sweeps.start(
             name,

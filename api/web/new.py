@@ -15,7 +15,6 @@ from node.access.rules import CLUSTER, Creation, Right, Ruling
 from node.access.terms import Term
 from node.ports.errors import RepositoryAbsent
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import OwnerId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
@@ -73,9 +72,7 @@ def _form(req: PageRequest, typed: SubmittedForm) -> Page:
         owners=[*own, *others][: forms.ROWS_MAX],
         owner=req.query("owner") or next(iter(own), ""),
         anywhere=anywhere,
-        formats=[each.value for each in ObjectFormat]
-        if req.service.status.state().levels.allows(Feature.SHA256)
-        else [],
+        formats=[each.value for each in ObjectFormat],
         key=key if _KEY.fullmatch(key) else secrets.token_hex(16),
     )
 

@@ -185,11 +185,6 @@ class PageRequest:
         return self.service.access.open
 
     @property
-    def has_pulls(self) -> bool:
-        """Whether the cluster's level has pull requests."""
-        return self.service.pulls.advice.is_available
-
-    @property
     def is_admin(self) -> bool:
         """Whether the viewer is a cluster admin or an operator.
         Always false in a cluster without accounts."""

@@ -51,7 +51,6 @@ from node.access.records import (
 )
 from node.access.rules import Credential, Right
 from node.access.state import AccessState
-from node.protocol.features import Feature
 from node.protocol.model.ids import RefName
 
 KEYS_MAX = 100
@@ -146,17 +145,14 @@ def edited(access: AccessState, patch: Mapping[str, object]) -> Changed:
 
 def storable(
     changed: Changed,
-    level: int,
     new_id: Callable[[], str],
     before: Callable[[str], Record | None] = lambda _: None,
 ) -> dict[RefName, bytes | None]:
-    """Returns the tags to write, after moving long fields to parts if the cluster level allows.
-    Raises ``RecordRefused``."""
-    if Feature.PARTS.allowed_at(level):
-        changed = {
-            name: record and parts.split(record, new_id, before(name))
-            for name, record in changed.items()
-        }
+    """Returns the tags to write, after moving long fields to parts. Raises ``RecordRefused``."""
+    changed = {
+        name: record and parts.split(record, new_id, before(name))
+        for name, record in changed.items()
+    }
     tags = parts.tags_of(changed)
     if len(tags) > CHANGED_ENTRIES_MAX:
         raise RecordRefused(

@@ -6,7 +6,7 @@ a field could mean ignoring a restriction.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 from typing import Annotated, Any, Literal, TypeVar
 from zlib import crc32
 
@@ -18,7 +18,7 @@ from node.access.credentials.tokens import Token
 from node.access.entries import Entries, Field, Part, inline
 from node.access.entries import Role as Role
 from node.access.hooks.hooks import PREFIX, Hook, HookName, hook_name, short_name
-from node.access.protection.ref_patterns import check_pattern, is_plain
+from node.access.protection.ref_patterns import check_pattern
 from node.access.unfinished import UnfinishedRun
 from node.access.visibility import Visibility
 from node.protocol.features import Feature
@@ -26,9 +26,7 @@ from node.protocol.model.ids import OwnerId, RefName, RepoId
 from node.protocol.model.names import (
     NameRefused,
     RepositoryName,
-    check_name_level,
     check_owner,
-    check_ref_level,
     check_repo_id,
     check_token_name,
 )
@@ -86,8 +84,6 @@ Entries in parts do not count (``parts.py``)."""
 INLINE_TOKENS_MAX = 100
 ABOUT_MAX = 350
 """The maximum length of a description."""
-SHORT_ABOUT_MAX = 160
-"""The maximum without ``Feature.LONG_DESCRIPTIONS``."""
 
 SUBJECT_MAX = 1024
 """The maximum length of a subject, in characters.
@@ -365,86 +361,10 @@ def check_name(text: str) -> Name:
 
 
 def check_level(record: Record | None, level: int) -> None:
-    """Raises ``NameRefused`` or ``RecordRefused`` if nodes at this cluster level could not read the
-    record."""
-    for feature, what, used in _features_of(record):
-        refusal = feature.refusal(what, level) if used else ""
-        if refusal:
-            raise RecordRefused(refusal)
-    for pattern in protect_of(record).keys() - {"HEAD"}:
-        check_ref_level(pattern, level)
-    if isinstance(record, Hook):
-        for pattern in record.repos:
-            check_name_level(pattern, level)
-
-
-def _ref_patterns_of(record: Record | None) -> Iterator[str]:
-    yield from protect_of(record)
-    for token in inline(tokens_of(record)).values():
-        yield from token.refs
-    for key in keys_of(record).values():
-        yield from key.refs
-
-
-def _features_of(record: Record | None) -> Iterator[tuple[Feature, str, object]]:
-    """Yields each feature that a record may use, its name in a refusal, and whether this record
-    uses it."""
-    tokens = inline(tokens_of(record)).values()
-    keys = keys_of(record).values()
-    has_many_tokens = len(tokens) > INLINE_TOKENS_MAX
-    is_large = record and size_of(record) > RECORD_BYTES_MAX
-    limits_refs = any(token.refs for token in tokens) or any(key.refs for key in keys)
-    has_titles = any(key.title for key in keys)
-    yield Feature.PARTS, f"having more than {INLINE_TOKENS_MAX} tokens", has_many_tokens
-    yield Feature.PARTS, f"having more than {RECORD_BYTES_MAX} bytes of settings", is_large
-    yield Feature.QUOTAS, "a quota", quota_of(record) is not None
-    yield Feature.JOB_TOKENS, "a lifetime in minutes", any(token.expires_at for token in tokens)
-    yield Feature.JOB_TOKENS, "a limit to refs", limits_refs
-    yield Feature.GITHUB_SETTINGS, "a key title that is not a valid, unused key name", has_titles
-
-    if isinstance(record, User | Group):
-        yield Feature.OWNER_RULES, "a rule for all repositories of an owner", record.protect
-    for rule in protect_of(record).values():
-        checks = rule.statuses is not None or rule.strict or rule.bypass or rule.terraform
-        names_reporters = rule.reporters != EVERY_WRITER
-        yield Feature.REQUIRED_STATUSES, "requiring statuses", checks
-        yield Feature.STATUS_REPORTERS, "naming whose statuses count", names_reporters
-        names_people = rule.approvers != EVERY_WRITER or rule.skip_review
-        reviews = rule.needs_pull_request or names_people or rule.github_flags
-        yield Feature.PULL_REQUESTS, "requiring pull requests", reviews
-
-    if isinstance(record, User):
-        has_further_links = any(map(is_further, record.links))
-        yield Feature.FURTHER_LINKS, "a second link at one issuer", has_further_links
-    if isinstance(record, Group):
-        yield Feature.GITHUB_SETTINGS, "a team", record.team
-        yield Feature.WRITERS_CREATE, "letting writers create repositories", record.writers_create
-    if isinstance(record, Removed):
-        yield Feature.OWNER_RENAMES, "renaming an account or a group", record.renamed_to
-    if isinstance(record, RepositoryRecord):
-        is_long = len(record.about) > SHORT_ABOUT_MAX
-        yield Feature.INTERNAL_REPOSITORIES, "an internal repository", record.internal
-        yield Feature.LONG_DESCRIPTIONS, f"a description over {SHORT_ABOUT_MAX} characters", is_long
-        yield Feature.GITHUB_SETTINGS, "a topic", record.topics
-        yield Feature.LFS_SETTINGS, "putting large files into archives", record.archive_lfs
-        yield Feature.LFS_SETTINGS, "accepting the loss of large files", record.lost_files
-        yield Feature.UNFINISHED_RUNS, "recording an unfinished run", record.unfinished
-        yield Feature.IMPORTED_SETTINGS, "recording what an import has written", record.imported
-    if isinstance(record, Hook):
-        yield Feature.PUSH_MIRRORS, "a push mirror", record.is_mirror
-        yield Feature.MIRROR_USERS, "a user name in a mirror's URL", record.user
-        yield Feature.HOOK_FORMATS, "a webhook format", record.format is not None
-        yield Feature.GITHUB_SETTINGS, "choosing a webhook's secret", record.secret
-        yield Feature.GITHUB_SETTINGS, "a form-encoded webhook", record.content_type != "json"
-        yield Feature.GITHUB_SETTINGS, "an inactive webhook", not record.active
-        yield Feature.UNUSED_EVENTS, "a webhook with other events than push", record.unused_events
-        yield Feature.PULL_REQUESTS, "a webhook without push events", not record.pushes
-        yield Feature.OWNED_HOOKS, "limiting a webhook to refs", record.refs
-        has_ownership = record.owned is not None or record.deleted
-        yield Feature.OWNED_HOOKS, "a webhook that belongs to its repositories", has_ownership
-
-    for pattern in _ref_patterns_of(record):
-        yield Feature.WILDCARDS, f"the pattern {pattern!r}", not is_plain(pattern)
+    """Raises ``RecordRefused`` if nodes at this cluster level could not read the record."""
+    refusal = Feature.IMPORTED_SETTINGS.refusal("recording what an import has written", level)
+    if refusal and isinstance(record, RepositoryRecord) and record.imported:
+        raise RecordRefused(refusal)
 
 
 _REPOSITORY = msgspec.json.Decoder(RepositoryRecord)

@@ -8,7 +8,7 @@ incomplete.
 The phase is not stored. Refs and settings cannot change in one write, so an interruption could
 leave a stored phase that contradicts the refs. The commands read the phase from the refs instead.
 
-Nothing is stored below level 6, without access control, or by an earlier release. The source is
+Nothing is stored without access control, nor by a run that an earlier release began. The source is
 then in the idempotency key of the repository's creation. ``unfinished_restore`` and
 ``unfinished_run`` return a ``RemainingWork`` in either case.
 """

@@ -25,14 +25,14 @@ class RepositoryPage(TypedDict):
     next: Annotated[str | None, "Cursor of the next page; the Link header has it too."]
 
 
-_LIMITS = {"level": 2, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
+_LIMITS = {"level": 9, "pack_bytes_max": 2 * 1024**3, "lfs_file_bytes_max": 4 * 1024**3}
 
 
 @example(_LIMITS)
 class PushLimits(TypedDict, total=False):
     """This node's limits on a push."""
 
-    level: Annotated[int, "The cluster's level. Level 1 accepts only branches, tags and notes."]
+    level: Annotated[int, "The cluster's level."]
     pack_bytes_max: int
     lfs_file_bytes_max: int
 
@@ -200,15 +200,7 @@ class SweepState(TypedDict):
     can_start: NotRequired[
         Annotated[bool, "False if this node expects to refuse a sweep by this caller."]
     ]
-    can_keep_orphans: NotRequired[
-        Annotated[
-            bool,
-            (
-                "False below cluster level 6, "
-                "where an older node may delete large files without a pointer."
-            ),
-        ]
-    ]
+    can_keep_orphans: Annotated[bool, "Always true."]
     large_files_deleted: NotRequired[
         Annotated[
             int,

@@ -7,7 +7,6 @@ from node.client.errors import CommandError
 from node.client.records import record
 from node.client.repositories import path_of
 from node.client.writes import write
-from node.protocol.features import Feature
 from node.protocol.model.names import RepositoryName
 
 _REQUEST_REF = re.compile(r"\trefs/(?:pull|merge-requests)/([0-9]{1,8})/")
@@ -18,19 +17,17 @@ def last_in(listing: str) -> int:
     return max(map(int, _REQUEST_REF.findall(listing)), default=0)
 
 
-def continue_above(url: str, repository: RepositoryName, last: int, level: int) -> list[str]:
+def continue_above(url: str, repository: RepositoryName, last: int) -> list[str]:
     """Returns the warnings. The imported data is complete either way, so a refusal is no error."""
-    problem = Feature.PULL_REQUESTS.refusal("a pull request", level)
-    if not problem:
-        path = f"/api/v3{path_of(repository)}/pulls/last_number"
-        again = "the same command and --update"
-        try:
-            answer = write(url, "PUT", path, {"number": last}, check_with=again)
-            # An archived repository gets no new pull requests.
-            is_archived = answer.status == 403 and record(url, repository.key).get("archived")
-            problem = "" if answer.status == 200 or is_archived else answer.reason
-        except CommandError as error:
-            problem = str(error)
+    path = f"/api/v3{path_of(repository)}/pulls/last_number"
+    again = "the same command and --update"
+    try:
+        answer = write(url, "PUT", path, {"number": last}, check_with=again)
+        # An archived repository gets no new pull requests.
+        is_archived = answer.status == 403 and record(url, repository.key).get("archived")
+        problem = "" if answer.status == 200 or is_archived else answer.reason
+    except CommandError as error:
+        problem = str(error)
     if not problem:
         return []
     return [

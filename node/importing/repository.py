@@ -64,7 +64,6 @@ from node.importing.selection import Selection, select
 from node.importing.settings import Copied, set_settings, unarchived
 from node.importing.source import Remote, Settings, branch_in, download, shown
 from node.importing.workspace import Workspace, workspace
-from node.protocol.features import Feature
 from node.protocol.levels import LOWEST
 from node.protocol.model.names import CONFLICTS_PREFIX, TEMPORARY_PREFIXES
 from node.protocol.model.object_format import ObjectFormat
@@ -180,14 +179,14 @@ class _Import:
         listing = self._source.listing()
         self._last_number = max(self._job.last_issue, last_in(listing))
         # Validate the source's refs before creating the repository.
-        selected = select(listing, LOWEST, skip_invalid=self._job.skip_invalid_refs)
+        selection = select(listing, skip_invalid=self._job.skip_invalid_refs)
         candidates = (self._job.head, branch_in(listing))
-        head = next((ref for ref in candidates if ref in selected.refs), None)
+        head = next((ref for ref in candidates if ref in selection.refs), None)
         if not self._job.has_reviewed_events:
-            self._review_events(selected)
+            self._review_events(selection)
 
         if not (self._job.update and get(self._url, self._path).ok):
-            self._create(head, selected.object_format)
+            self._create(head, selection.object_format)
         found = get(self._url, self._path).require(self._name, Repository)
         present = found.get("repo_id", self._name)
         if present.lower() != self._repository.key:
@@ -195,9 +194,6 @@ class _Import:
                 f"{self._name} was renamed to {present}; use that name", Exit.NOT_FOUND
             )
         self._limits = found.get("limits", {})
-        level = self._limits.get("level", LOWEST)
-        self._record.level = level
-        selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
         self._format = selection.object_format or format_in(found)
         if self._format is not format_in(found) and found.get("object_format_fixed", True):
             formats = (
@@ -216,9 +212,8 @@ class _Import:
         answer = get(self._url, self._path)
         if answer.status in (404, 410):
             return []
-        level = answer.require(self._name, Repository).get("limits", {}).get("level", LOWEST)
-        self._record.level = level
-        selection = select(listing, level, skip_invalid=self._job.skip_invalid_refs)
+        answer.require(self._name, Repository)
+        selection = select(listing, skip_invalid=self._job.skip_invalid_refs)
         here = self._existing_refs(selection, None)
         there = self._download_checked(selection, here)
         steps = plan(
@@ -383,14 +378,13 @@ class _Import:
         """Returns the warnings."""
         if not self._last_number:
             return []
-        level = self._limits.get("level", LOWEST)
-        return continue_above(self._url, self._repository, self._last_number, level)
+        return continue_above(self._url, self._repository, self._last_number)
 
     def _copiers(self, rules: Translation) -> tuple[Copied, RuleCopier]:
         """Reads the repository's settings, and decides which of the source's replace them."""
         level = self._limits.get("level", LOWEST)
         baseline = Baseline(self._url, self._repository, level)
-        settings = Copied(baseline, level, overwrites=self._job.prune)
+        settings = Copied(baseline, overwrites=self._job.prune)
         settings.add_about(self._job.about)
         settings.add("archived", self._job.archived, initial=False)
         return settings, RuleCopier(self._url, self._repository, rules, baseline)
@@ -609,9 +603,6 @@ class _Import:
             repository = found.body_as(Repository)
             if not found.ok or repository.get("version") != self._created_version + written:
                 return False
-            level = repository.get("limits", {}).get("level", LOWEST)
-            has_trash = Feature.REPOSITORY_LIST.allowed_at(level)
-            query = "?permanent=true" if has_trash else ""
-            return request(self._url, "DELETE", self._path + query).ok
+            return request(self._url, "DELETE", f"{self._path}?permanent=true").ok
         except (NodeSilent, CommandError):
             return False

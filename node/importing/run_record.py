@@ -11,7 +11,6 @@ from node.answers.records import ShownRun
 from node.client.errors import CommandError, Exit
 from node.client.records import change, records
 from node.client.rest import get
-from node.protocol.features import Feature
 from node.protocol.model.names import RepositoryName
 
 
@@ -20,8 +19,6 @@ class RunRecord:
 
     def __init__(self, url: str, repository: RepositoryName, source: str) -> None:
         """``source`` is the digest of the address that this run imports."""
-        self.level = 0
-        """The cluster's level. Nothing is read or written until it is known."""
         self.stored: UnfinishedRun | None = None
         """The run that the repository's settings name, as far as this run has seen."""
         self.is_written = False
@@ -47,8 +44,6 @@ class RunRecord:
 
     def _is_available(self) -> bool:
         """A cluster without access control keeps no settings."""
-        if not Feature.UNFINISHED_RUNS.allowed_at(self.level):
-            return False
         return get(self._url, "/whoami").body_as(WhoAmI).get("access") == "tokens"
 
     def _store(self, run: UnfinishedRun | None) -> bool:

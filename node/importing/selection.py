@@ -10,7 +10,6 @@ from node.protocol.model.names import (
     STANDARD_NAMESPACES,
     TEMPORARY_PREFIXES,
     NameRefused,
-    check_ref_level,
     check_writable_ref,
 )
 from node.protocol.model.object_format import ObjectFormat
@@ -25,7 +24,6 @@ INVALID_SHOWN = 10
 
 @dataclass(slots=True)
 class Selection:
-    level: int
     refs: dict[str, str] = field(default_factory=dict)
     exclusions: list[str] = field(default_factory=list)
     """Refspecs that exclude refs with invalid names from a fetch."""
@@ -38,7 +36,7 @@ class Selection:
 
     def accepts(self, ref: str) -> bool:
         """Whether to import this ref. The ref may have been created after the source was listed."""
-        return not _refusal(ref, self.level)
+        return not _refusal(ref)
 
     @property
     def patterns(self) -> list[str]:
@@ -46,10 +44,9 @@ class Selection:
         return sorted({_pattern(ref) for ref in self.refs} - {"refs/heads/*", "refs/tags/*"})
 
 
-def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
-    """Selects the refs to import at the cluster's ``level``.
-    Raises ``CommandError`` if the source cannot be imported."""
-    selection = Selection(level)
+def select(listing: str, *, skip_invalid: bool) -> Selection:
+    """Selects the refs to import. Raises ``CommandError`` if the source cannot be imported."""
+    selection = Selection()
     skipped = Counter[tuple[str, str]]()
     invalid = []
     for value, _, ref in (line.partition("\t") for line in listing.split("\n")):
@@ -60,7 +57,7 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
                 "the source is itself half imported or half restored; "
                 "finish its import or restore first"
             )
-        reason = _refusal(ref, level)
+        reason = _refusal(ref)
         if value.startswith("ref: "):
             if not reason:
                 selection.left_out.append(
@@ -88,12 +85,11 @@ def select(listing: str, level: int, *, skip_invalid: bool) -> Selection:
     return selection
 
 
-def _refusal(ref: str, level: int) -> str:
+def _refusal(ref: str) -> str:
     if ref.split("/")[1] in INTERNAL or ref.startswith(TEMPORARY_PREFIXES):
         return "internal to the source"
     try:
         name = check_writable_ref(recovered_ref(ref))
-        check_ref_level(ref, level)
     except NameRefused as error:
         return str(error)
     return (

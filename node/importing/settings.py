@@ -4,13 +4,12 @@ Functions raise ``CommandError`` and ``NodeSilent``."""
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 
-from node.access.records import ABOUT_MAX, SHORT_ABOUT_MAX
+from node.access.records import ABOUT_MAX
 from node.access.visibility import Visibility
 from node.client.records import change, record
 from node.client.repositories import path_of, repository_name
 from node.client.rest import get
 from node.importing.baseline import Baseline
-from node.protocol.features import Feature
 
 _NOUNS = {"about": "description", "archived": "archived flag", "head": "default branch"}
 
@@ -19,11 +18,10 @@ class Copied:
     """Collects the source's settings that an import writes. It omits those that were changed here,
     unless it ``overwrites`` them."""
 
-    def __init__(self, baseline: Baseline, level: int, *, overwrites: bool) -> None:
+    def __init__(self, baseline: Baseline, *, overwrites: bool) -> None:
         self.values: dict[str, object] = {}
         self.warnings: list[str] = []
         self._baseline = baseline
-        self._level = level
         self._overwrites = overwrites
         self._remembered: dict[str, object] = {}
 
@@ -36,10 +34,9 @@ class Copied:
                 self.remember(name, value)
 
     def add_about(self, about: str | None) -> None:
-        most = ABOUT_MAX if Feature.LONG_DESCRIPTIONS.allowed_at(self._level) else SHORT_ABOUT_MAX
-        if about and len(about) > most:
-            about = f"{about[: most - 1]}…"
-            self.warnings.append(f"the description is cut to {most} characters")
+        if about and len(about) > ABOUT_MAX:
+            about = f"{about[: ABOUT_MAX - 1]}…"
+            self.warnings.append(f"the description is cut to {ABOUT_MAX} characters")
         self.add("about", about, initial="")
 
     def follows(self, name: str, present: object, initial: object) -> bool:

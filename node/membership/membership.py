@@ -38,7 +38,6 @@ from node.membership.upgrade import Upgrade
 from node.membership.vouchers import Vouchers
 from node.ports.errors import RejoinRefused, StorageError, TransportError
 from node.ports.identity import ShowVoucher
-from node.protocol.features import Feature
 from node.protocol.messages import Ping, Pong, Seen
 from node.protocol.model.ids import NodeId
 from node.protocol.model.reasons import Reason, reason_of, received
@@ -272,11 +271,7 @@ class Membership:
         pongs = await self._hello_all()
         unreached = tuple(peer for peer in self._others if not pongs.get(peer))
         if unreached and self._epochs.member_record.state is MemberState.MEMBER:
-            relays = (
-                peer
-                for peer, pong in pongs.items()
-                if pong and pong.levels.allows(Feature.RELAYED_EPOCHS)
-            )
+            relays = (peer for peer, pong in pongs.items() if pong)
             hellos = [
                 self._hello(peer, structs.replace(ping(peer), unreached=unreached))
                 for peer in relays
@@ -331,8 +326,6 @@ class Membership:
 
     def seen_of_others(self, ping: Ping) -> Seen | Unset:
         """Returns the value of ``Pong.others``: the epochs of other nodes, as last seen here."""
-        if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
-            return UNSET
         nodes = [ping.about] if ping.about else sorted(self._cluster.peers.heartbeats.unanswering)
         return self._seen.among(nodes) or UNSET
 

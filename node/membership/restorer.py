@@ -19,11 +19,10 @@ from node.membership.pack_check import report_missing_packs
 from node.membership.record_survey import NAMED_MAX, survey
 from node.membership.restore import Restoring
 from node.ports.errors import JournalDamaged, NodeError, StorageError
-from node.protocol.features import Feature
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NO_BALLOT, ORIGIN, NodeId, RepoId
 from node.protocol.model.quorum import VoterSet
-from node.protocol.recovery.rejoin import RECORDS_PAGE, RESTORES_MAX, Restore
+from node.protocol.recovery.rejoin import RESTORES_MAX, Restore
 from node.protocol.recovery.rejoin_repository import Wait
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
 
@@ -124,10 +123,8 @@ class Restorer:
             log.debug("restored repositories are left to the scrub", error=str(error))
 
     def _page(self, after: str) -> Sequence[RepoId]:
-        long_surveys = self._storage.journal.levels.current.allows(Feature.LONG_SURVEYS)
-        limit = NAMED_MAX if long_surveys else RECORDS_PAGE
         try:
-            return self._epochs.unrestored_page(after, limit)
+            return self._epochs.unrestored_page(after, NAMED_MAX)
         except StorageError:
             return ()  # the journal has failed, which /health reports
 

@@ -64,7 +64,7 @@ class Credentials:
 
         register = await self._records.register()
         since = admission.access_version
-        if not since:  # below cluster level 3, pushes do not record this version
+        if not since:  # old history does not record this version
             since = await self._records.version_at(register, admission.at_ms)
         credential: Held | None = None
         async with aclosing(self._records.edits(register, tag_of(recorded), since)) as edits:

@@ -20,7 +20,7 @@ class Admission(NamedTuple):
     actor: str
     access_version: int
     """The version of the access records that allowed the push.
-    It is 0 if the cluster level was below 3."""
+    It is 0 in old history."""
     at_ms: int
     """The time of the push, as a fallback for ``access_version``.
     It is 0 if that version is known."""

@@ -18,7 +18,6 @@ from typing import NamedTuple, Protocol
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable
 from node.ports.system import Clock
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
 from node.protocol.model.quorum import majority
 from node.protocol.model.times import AGREE_MS, Now, now_of
@@ -152,10 +151,10 @@ class ClusterClock:
 
     # ------------------------------------------------------------ readings
 
-    def shared(self, level: int) -> tuple[int, int] | Unset:
+    def shared(self) -> tuple[int, int] | Unset:
         """Returns the value for ``Pong.time``.
         With up to three members, the two ends of a heartbeat are a majority."""
-        if not Feature.SHARED_TIME.allowed_at(level) or self._needed <= 2:
+        if self._needed <= 2:
             return UNSET
         now = self.bounds()
         if not now.agreed:

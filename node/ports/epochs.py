@@ -99,8 +99,7 @@ class Epochs(Protocol):
         ...
 
     async def set_unrestored(self, repositories: Collection[RepoId]) -> None:
-        """Records which repositories must be restored.
-        Requires cluster level 2, and a journal marked as rejoining."""
+        """Records which repositories must be restored. The journal must be marked as rejoining."""
         ...
 
     async def add_unrestored(self, repositories: Collection[RepoId]) -> None:

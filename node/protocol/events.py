@@ -116,8 +116,6 @@ class Submitted:
     It exceeds 1 if another node has already proposed the request (C6)."""
     may_delegate: bool = False
     """Whether this node may delegate the request to the owner of the round (C9)."""
-    write_first: bool = False
-    """Whether the request must be durable on this node before it is sent to any voter (C15)."""
     in_round: int | None = None
     """The only round in which this request may be proposed.
     Set only if another voter delegated it to this node (C10)."""

@@ -15,7 +15,6 @@ from typing import Literal
 
 from node.protocol.consensus.acceptor import Accepted
 from node.protocol.consensus.outcome import Outcome
-from node.protocol.features import Feature
 from node.protocol.levels import UNAWARE, Levels
 from node.protocol.model.certificate import Certificate, Statement, StatementKind
 from node.protocol.model.change import Change, ChangeKind, PackRef, Request
@@ -50,9 +49,8 @@ INLINE_PACK_BYTES_MAX = 512 * 1024
 journal (O1), so it needs no sync of its own. Only a tiny one travels inside the prepare."""
 
 TINY_PACK_BYTES_MAX = 64 * 1024
-"""The size limit for small packs without ``Feature.LARGER_INLINE_PACKS``. Packs this tiny are
-always handled in bulk: they are included in history pages, verified in batches, and merged by every
-repack."""
+"""Packs this tiny are always handled in bulk: they are included in history pages, verified in
+batches, and merged by every repack."""
 
 INLINE_TOTAL_BYTES_MAX = 1024 * 1024
 """The maximum total size of the packs in one message. A batch that would exceed it is split."""
@@ -69,15 +67,6 @@ class InlinePack:
     sha256: Digest
     pack: bytes
     index: bytes
-
-
-def inline_bytes_max(level: int) -> int:
-    """Returns the size limit for small packs while ``level`` is active."""
-    return (
-        INLINE_PACK_BYTES_MAX
-        if Feature.LARGER_INLINE_PACKS.allowed_at(level)
-        else TINY_PACK_BYTES_MAX
-    )
 
 
 class VoteKind(Enum):

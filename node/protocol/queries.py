@@ -1,9 +1,4 @@
-"""Queries outside consensus, and their replies.
-
-Those about repositories that the sender might not store itself (N3) require cluster level 2. Those
-for the Git LFS locks of accounts, and for the last uses of tokens and keys, require level 4. Those
-for large files and for pull requests require level 8.
-"""
+"""Queries outside consensus, and their replies."""
 
 from dataclasses import dataclass
 

@@ -24,7 +24,6 @@ from node.ports.objects import ObjectStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.effects import DelegateToOwner
 from node.protocol.events import Submitted
-from node.protocol.features import Feature
 from node.protocol.messages import INLINE_TOTAL_BYTES_MAX, Delegate, Delegated, Query
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import NodeId, RepoId
@@ -34,30 +33,24 @@ from node.protocol.model.register import Register
 from node.protocol.reads.barrier import moved
 from node.protocol.transit import carried
 from node.protocol.unset import UNSET
-from node.replica.parts import ClusterView, Storage
+from node.replica.parts import ClusterView
 
 PROBE_S = 1.0
 STAGE_S = 60.0
 """How long the voter may take to fetch the objects.
 Large packs have already been copied to a quorum."""
-DELEGATION_UPDATES_MAX = 100
 
 
-def may_delegate(storage: Storage, repository: RepoId, submitted: Submitted) -> bool:
-    """Whether the request is a push that may go to the owner of the round. Below level 5, its packs
-    must be small. The owner downloads those that it lacks; they are already on a quorum (O3)."""
+def may_delegate(repository: RepoId, submitted: Submitted) -> bool:
+    """Whether the request is a push that may go to the owner of the round. The owner downloads the
+    packs that it lacks; they are already on a quorum (O3)."""
     request = submitted.request
-    levels = storage.journal.levels.current
-    few_updates = request.update_count <= DELEGATION_UPDATES_MAX
-    small = few_updates and len(storage.store.inline(request.packs)) == len(request.packs)
     return (
         submitted.kind is ChangeKind.UPDATE
         and repository != ACCESS_REPOSITORY.key
-        and levels.allows(Feature.DELEGATED_PUSHES)
         and request.head is None
         and not request.lfs
         and submitted.inline_bytes <= INLINE_TOTAL_BYTES_MAX
-        and (small or levels.allows(Feature.LARGE_DELEGATIONS))
     )
 
 

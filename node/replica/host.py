@@ -76,7 +76,6 @@ from node.protocol.events import (
     Tick,
     Withdrawn,
 )
-from node.protocol.features import Feature
 from node.protocol.messages import (
     Commit,
     Moved,
@@ -440,8 +439,6 @@ class ReplicaHost:
                 self.repository, submitted.kind, submitted.request, watch, from_peer=from_peer
             )
             self._note_delay()
-            if not self._storage.journal.levels.current.allows(Feature.PARALLEL_WRITES):
-                submitted = replace(submitted, write_first=True)
             self.feed(submitted)
         except BaseException:
             self._answers.forget(txn)

@@ -15,7 +15,6 @@ from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.ports.errors import NodeError
 from node.protocol.effects import Decide, SendKeepalive
-from node.protocol.features import Feature
 from node.protocol.messages import (
     Abort,
     Claim,
@@ -114,8 +113,7 @@ class Messaging:
         self._peers.outbox.send(to, message, message.deadline_s)
 
     def keep_alive(self, effect: SendKeepalive) -> None:
-        if self._storage.journal.levels.current.allows(Feature.KEEPALIVES):
-            self._peers.keepalives.send(effect.to, self._repository, effect.ballot)
+        self._peers.keepalives.send(effect.to, self._repository, effect.ballot)
 
     def genuine(self, sender: NodeId, reply: TransportReply) -> bool:
         """Whether a reply may be counted. A yes vote needs a valid signature from its sender."""
@@ -172,8 +170,6 @@ class Messaging:
     def with_epochs(self, promise: Promise, peers: tuple[NodeId, ...]) -> Promise:
         """Add the voters' epochs to a promise, in case no other node knows that a voter was rolled
         back (R4)."""
-        if not self._storage.journal.levels.current.allows(Feature.RELAYED_EPOCHS):
-            return promise
         own = (self._env.config.me, self._storage.journal.epochs.epoch)
         return replace(promise, seen=(own, *self._peers.epochs.among(peers)))
 

@@ -16,7 +16,6 @@ from node.ports.journal import Loaded
 from node.protocol.consensus.set_aside import Cause, SetAside
 from node.protocol.messages import Moved
 from node.protocol.model.ids import NodeId, RepoId
-from node.protocol.model.names import check_name_level
 from node.protocol.model.register import Register
 from node.replica.host import ReplicaHost
 from node.replica.parts import ClusterView, Environment, NodeActivity, Storage
@@ -71,7 +70,6 @@ class Replicas:
             return await self.reload(
                 repository, "its voters are read from the list of repositories"
             )
-        check_name_level(repository, self._journal.levels.current.sending)
         loading = self._loading.get(repository) or self._load_by(repository, self._load(repository))
         return await asyncio.shield(loading)
 

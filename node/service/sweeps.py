@@ -15,7 +15,6 @@ from node.peers.peers import Peers
 from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.packing import Reach
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import Digest, Oid
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.metadata_refs import PULLS_PREFIX
@@ -100,13 +99,6 @@ class Sweeps:
                 f"the sweep has begun, but may not finish ({error}); repeat it"
             ) from error
         return outcome
-
-    def refuses_keeping(self) -> str:
-        """Returns why no collection can promise to keep orphans, or an empty string. Any voter may
-        run the collection, and releases up to 0.6.0 always delete them."""
-        return Feature.KEPT_ORPHANS.refusal(
-            "keeping orphans", self._storage.journal.levels.current.active
-        )
 
     def obstacle(self, register: Register) -> str:
         return obstacle_to_collection(self._env.config, self._storage.store, register)

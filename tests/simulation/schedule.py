@@ -69,8 +69,7 @@ class Schedule:
         *,
         delegations: bool = True,
     ) -> None:
-        """If ``delegations`` is false, the schedule simulates a cluster below level 3, which makes
-        no early claims either."""
+        """If ``delegations`` is false, the nodes neither delegate nor make early claims."""
         self.seed = seed
         self._announces = delegations
         self._rng = rng = Random(seed)

@@ -15,7 +15,6 @@ from msgspec import UNSET, Meta, Struct, UnsetType
 from api.github.request import ApiRequest, from_terraform
 from api.problems import Problem, problem, shortened
 from node.access.visibility import Visibility
-from node.protocol.features import Feature
 from node.workers.objects.calls import Body
 
 REPOSITORY: Mapping[str, object] = {
@@ -81,11 +80,6 @@ def repository_settings(req: ApiRequest) -> Settings:
         or asked.private is False
     ):
         require_access_control(req)
-    level = req.service.status.state().levels.active
-    if asked.visibility == "internal":
-        refusal = Feature.INTERNAL_REPOSITORIES.refusal("An internal repository", level)
-        if refusal:
-            raise invalid(f"{refusal}.")
     return asked
 
 

@@ -103,8 +103,7 @@ async def _open_by_head(req: PageRequest) -> dict[str, list[Summary]]:
 
 def _may_open(req: PageRequest) -> bool:
     repository = req.register.repository
-    is_writer = req.is_open or req.may(Right.WRITE, repository)
-    return is_writer and req.has_pulls
+    return req.is_open or req.may(Right.WRITE, repository)
 
 
 def _branch_of(req: PageRequest, rev: Rev) -> str:

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from api.web.page_request import Page, PageRequest
 from api.web.pull_commits import WorkerCommits
-from api.web.pulls.viewed import Viewer, require_level
+from api.web.pulls.viewed import Viewer
 from node.ports.errors import Busy, EditRefused
 from node.pulls.decision import review_decision
 from node.pulls.records import NUMBER_MAX, Pull
@@ -32,7 +32,6 @@ class Row(NamedTuple):
 
 async def index(req: PageRequest) -> Page:
     """The filter has GitHub's syntax. A state in it takes precedence over the tab."""
-    require_level(req)
     reader = req.service.pulls.reader
     viewer = Viewer(req)
     text = req.query("q").strip()

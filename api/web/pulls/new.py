@@ -10,7 +10,7 @@ from api.web.page_request import Page, PageRequest
 from api.web.pulls import forms as pull_forms
 from api.web.pulls.choices import branch_names
 from api.web.pulls.forms import PullForm
-from api.web.pulls.viewed import Viewer, require_level
+from api.web.pulls.viewed import Viewer
 from api.web.revisions import Rev, default_branch
 from node.pulls.records import BODY_LENGTH_MAX, TITLE_LENGTH_MAX
 from node.service.pulls.reads import tip_of
@@ -20,7 +20,6 @@ from node.workers.links import fits
 
 
 async def ask(req: PageRequest) -> Page | Response:
-    require_level(req)
     head = req.parts["head"]
     base = req.parts["base"]
     chosen = req.query("head").strip(), req.query("base").strip()
@@ -55,7 +54,6 @@ async def _preview(req: PageRequest, form: PullForm) -> Page:
 
 
 async def _page(req: PageRequest, typed: SubmittedForm) -> Page:
-    require_level(req)
     register = req.register
     head = req.parts["head"]
     base = typed.fields.get("base", "").strip() or req.parts.get("base") or default_branch(register)

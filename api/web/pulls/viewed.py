@@ -8,9 +8,7 @@ from typing import Any, Literal
 from api.web.page_request import Page, PageRequest
 from api.web.pull_commits import WorkerCommits
 from node.access.rules import Right
-from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy
-from node.protocol.features import Feature
 from node.pulls import people
 from node.pulls.records import Pull, Size
 from node.service.pulls.store import Stored
@@ -56,20 +54,12 @@ class Viewed:
         return self.stored.pull
 
 
-def require_level(req: PageRequest) -> None:
-    """Raises ``UpgradeRefused`` if the cluster cannot have pull requests yet."""
-    if not req.service.pulls.advice.is_available:
-        level = req.service.status.state().levels.active
-        raise UpgradeRefused(Feature.PULL_REQUESTS.refusal("a pull request", level))
-
-
 def number_of(req: PageRequest) -> int:
     return int(req.parts["number"])
 
 
 async def viewed(req: PageRequest) -> Viewed:
     """Reads the request whose number is in the address. Raises ``NodeError``."""
-    require_level(req)
     reader = req.service.pulls.reader
     stored = await reader.get(req.register, number_of(req))
     size = stored.pull.size

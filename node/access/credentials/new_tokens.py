@@ -11,7 +11,7 @@ from node.access.credentials.expiry import WARNING_DAYS
 from node.access.credentials.makers import rotated_by
 from node.access.credentials.tokens import Token
 from node.access.edit import Changed, TokenExists, edited
-from node.access.records import RecordRefused, check_level
+from node.access.records import RecordRefused
 from node.access.state import AccessState
 
 PURGED_MAX = 48
@@ -92,7 +92,7 @@ def _kept_end(name: str, old: Token, now: datetime) -> date | None:
 
 
 def with_tokens(
-    access: AccessState, holder: str, patches: Sequence[Patch], now: datetime, level: int
+    access: AccessState, holder: str, patches: Sequence[Patch], now: datetime
 ) -> tuple[Changed, dict[int, RecordRefused]]:
     """Applies as many of the patches as possible. Returns the edit, and the reason for each refused
     patch by its position. The edit also removes expired tokens, which would soon reach the limit if
@@ -100,9 +100,7 @@ def with_tokens(
     purge: Patch = dict.fromkeys(islice(access.expired_tokens(holder, now), PURGED_MAX))
 
     def applied(tokens: Patch) -> Changed:
-        changed = edited(access, {holder: {"tokens": {**purge, **tokens}}})
-        check_level(changed.get(holder), level)
-        return changed
+        return edited(access, {holder: {"tokens": {**purge, **tokens}}})
 
     if not patches:
         return {}, {}

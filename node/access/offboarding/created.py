@@ -22,7 +22,6 @@ from node.access.rules import RIGHTS, Right, allowed_by, rights
 from node.access.state import AccessState
 from node.access.terms import maker_of
 from node.answers.offboarding import Kind
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
 
 TOKENS_MAX = 100
@@ -45,7 +44,6 @@ class Created:
     """The records after the departure."""
     name: str
     now: datetime
-    level: int
     removing: bool
     trash: TrashSearch
     caller: str
@@ -172,17 +170,13 @@ class Created:
             revocation = {name: None}
 
         handover: Patch | None = None
-        can_be_owned = Feature.OWNED_HOOKS.allowed_at(self.level)
         if not self._hook_has_lapsed(hook):
             if serves_others and (is_maker or stopped - own):
-                ownership = {"owned": True} if can_be_owned else {}
-                handover = {name: {"by": self.successor, **ownership}}
+                handover = {name: {"by": self.successor, "owned": True}}
         elif hook.is_mirror:
             text += "; it has stopped already"
         else:
             text += f"; only gitquorum hook adopt {short} resumes it"
-            if not can_be_owned:
-                text += ", once the upgrade is finalized"
 
         scopes = (each.removesuffix("/*") for each in hook.repos if handover and each not in own)
         obstacles = (self._obstacle(scope, Right.READ) for scope in scopes)

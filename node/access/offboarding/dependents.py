@@ -43,7 +43,7 @@ def choice_advice(name: str, *, removing: bool) -> str:
     )
 
 
-def require_settled(access: AccessState, changed: Changed, now: datetime, level: int) -> None:
+def require_settled(access: AccessState, changed: Changed, now: datetime) -> None:
     """Raises ``ChoiceNeeded`` if the edit disables or removes an account whose credentials or hooks
     for others are neither revoked nor handed over."""
     leavers = [name for name in changed if _departs(access.user(name), changed[name])]
@@ -58,7 +58,7 @@ def require_settled(access: AccessState, changed: Changed, now: datetime, level:
     rest = _after(access, {name: changed[name] for name in changed.keys() - leavers})
     for name in makers:
         removing = isinstance(changed[name], Removed)
-        survey = Survey(rest, name, now, level, removing=removing)
+        survey = Survey(rest, name, now, removing=removing)
         positions = chain(survey.created(""), survey.hooks(""), survey.created_in_parts(""))
         for number, (_, effects) in enumerate(positions):
             if number >= EXAMINED_MAX:

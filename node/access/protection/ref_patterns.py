@@ -1,11 +1,9 @@
 """Patterns of refs, for protection rules and for the limits of tokens and keys.
 
-    refs/heads/main          this ref
-    refs/heads/release/*     a final ``*`` or ``**`` matches the rest of the name, including slashes
-    refs/heads/env/*/live    any other ``*`` matches text without a slash
-    refs/heads/**/live       ``**/`` matches zero or more whole path components
-
-Nodes below cluster level 3 support only *plain* patterns: a ref, or a prefix followed by one ``*``.
+refs/heads/main          this ref
+refs/heads/release/*     a final ``*`` or ``**`` matches the rest of the name, including slashes
+refs/heads/env/*/live    any other ``*`` matches text without a slash
+refs/heads/**/live       ``**/`` matches zero or more whole path components
 """
 
 import re

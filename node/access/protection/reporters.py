@@ -50,7 +50,7 @@ def is_listed(
     rights: ReportedRights | None,
 ) -> Listed:
     """Judges a status by its creator, who is named as at the time of the report.
-    Below level 6, ``rights`` are not stored."""
+    Old statuses have no ``rights``."""
     if _admits_every_writer(reporters):
         return Listed.YES
     actor = Actor.parse(creator)

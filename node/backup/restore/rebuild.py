@@ -52,7 +52,7 @@ from node.common.text.wording import counted
 from node.ports.errors import BucketFailed, BucketUnavailable
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile
-from node.protocol.model.metadata_refs import is_metadata, refusal_to_restore
+from node.protocol.model.metadata_refs import is_metadata
 from node.protocol.model.names import RESTORE_KEY_PREFIX
 from node.protocol.model.outpost_refs import RECOVERED_PREFIX
 from node.protocol.model.register import Register
@@ -421,12 +421,6 @@ class Rebuild:
             raise CommandError(
                 f"this cluster's existing {stranger} would gain access to the repository; {advice}"
             )
-        metadata = list(filter(is_metadata, wanted.refs))
-        if metadata:
-            level = self._source.level()
-            refusal = refusal_to_restore(metadata, level)
-            if refusal:
-                raise CommandError(refusal)
 
         if not (found or self._order.new_name):
             self._announce_renames(key, name)

@@ -38,7 +38,6 @@ from node.command.previews import review
 from node.common.text.access_records import shown_change
 from node.common.text.files import InvalidFile, read_json
 from node.common.text.shell import quoted
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import NameRefused
 
 FILE_BYTES_MAX = 1024**3
@@ -169,7 +168,7 @@ def _dry_run_steps(steps: list[Patch], before: dict[str, ShownRecord]) -> list[S
         try:
             changed = edited(copy, step)
             changes += map(shown_change, changes_of(copy, changed))
-            copy = copy.updated(storable(changed, HIGHEST, new_id))
+            copy = copy.updated(storable(changed, new_id))
         except (RecordRefused, NameRefused) as error:
             raise CommandError(f"nothing was changed: {error}", Exit.USAGE) from error
     return changes

@@ -32,7 +32,6 @@ from node.importing.repository import Job, import_repository, pruned_refs
 from node.importing.selection import select
 from node.importing.settings import visibility_of
 from node.importing.source import Remote
-from node.protocol.levels import LOWEST
 from node.protocol.model.outpost_refs import recovered_ref
 
 SHOWN_MAX = 3
@@ -156,7 +155,7 @@ class Mover:
             return []
         job = self._wanted
         source = Remote(move.source, job.git_settings, job.quiet, partial(self._retry, move))
-        selection = select(source.listing(), LOWEST, skip_invalid=job.skip_invalid_refs)
+        selection = select(source.listing(), skip_invalid=job.skip_invalid_refs)
         return expected_events(self._url, move.name, hooks, selection, prune=job.prune)
 
     def losses(self, move: Move) -> list[str]:
@@ -215,17 +214,10 @@ class Mover:
         """Compares refs, topics and releases again.
         The large files were already checked during the import."""
         assert move.report is not None
-        found = get(self._url, path_of(repository_name(move.name))).require(
-            "the repository cannot be compared with its source", Repository
-        )
         listing = Remote(
             move.source, self._wanted.git_settings, quiet=True, retry=partial(self._retry, move)
         ).listing()
-        selected = select(
-            listing,
-            found.get("limits", {}).get("level", LOWEST),
-            skip_invalid=self._wanted.skip_invalid_refs,
-        )
+        selected = select(listing, skip_invalid=self._wanted.skip_invalid_refs)
         there = {str(recovered_ref(ref)): oid for ref, oid in selected.refs.items()}
         here = refs_of(self._url, move.name)
         differing = sorted(ref for ref, oid in there.items() if here.get(ref) != oid)

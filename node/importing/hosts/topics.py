@@ -6,18 +6,14 @@ from typing import Any
 
 from msgspec import Struct
 
-from node.answers.repositories import Repository
 from node.client.progress import Reporter
 from node.client.records import record
-from node.client.repositories import path_of, repository_name
-from node.client.rest import get
+from node.client.repositories import repository_name
 from node.importing.hosts.api import SourceApi
 from node.importing.hosts.listing import GITEA, Host
 from node.importing.hosts.plan import Move
 from node.importing.report import announce_losses
 from node.importing.settings import set_settings
-from node.protocol.features import Feature
-from node.protocol.levels import LOWEST
 
 TOPICS_MAX = 20
 LENGTH_MAX = 50
@@ -51,16 +47,7 @@ def copy(
     new = set(wanted) if prune else {*wanted, *here}
     if new == here:
         return False
-    level = (
-        get(url, path_of(repository_name(move.name)))
-        .require(move.name, Repository)
-        .get("limits", {})
-        .get("level", LOWEST)
-    )
-    refusal = Feature.GITHUB_SETTINGS.refusal("a topic", level)
-    if refusal:
-        move.fail(refusal)
-    elif len(new) > TOPICS_MAX:
+    if len(new) > TOPICS_MAX:
         move.fail(
             f"both sides together have more than {TOPICS_MAX} topics; "
             "replace them with --update --prune",

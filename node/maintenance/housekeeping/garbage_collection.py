@@ -4,8 +4,8 @@ the roots (``gc_roots.py``).
 The roots are fixed when the repository is marked. Later pushes resend any other objects they need,
 so they race no collection.
 
-Any node may collect. From cluster level 3 on, a large repository is collected in pieces, each
-verified and added like a pushed pack:
+Any node may collect. A large repository is collected in pieces, each verified and added like a
+pushed pack:
 
 1. A large pack without garbage is listed again as it is.
 2. The other marked packs are rewritten in groups, omitting objects that are already in a pack added
@@ -33,7 +33,6 @@ from node.peers.peers import Peers
 from node.ports.errors import FileRefused
 from node.ports.objects import ObjectStore
 from node.protocol import repack
-from node.protocol.features import Feature
 from node.protocol.messages import Stage
 from node.protocol.model.change import ChangeKind, PackRef
 from node.protocol.model.ids import Oid
@@ -123,10 +122,7 @@ class GarbageCollector:
         roots = await self._roots(register)
         size_before = sum(map(size_of, packs))
         count = len(packs)
-        in_pieces = (
-            size_before > repack.PIECE_BYTES
-            and self._storage.journal.levels.current.allows(Feature.GC_IN_PIECES)
-        )
+        in_pieces = size_before > repack.PIECE_BYTES
         if in_pieces:
             register = await self._reuse_packs(register, roots)
             *groups, packs = in_groups(_marked(register))

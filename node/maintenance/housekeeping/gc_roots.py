@@ -13,7 +13,6 @@ from node.peers.clocks import TIMEOUT_S
 from node.peers.peers import Peers
 from node.ports.errors import StorageError, TransportError
 from node.ports.journal import Journal
-from node.protocol.features import Feature
 from node.protocol.messages import History, HistoryEntry, HistoryPage
 from node.protocol.model.change import Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName
@@ -102,14 +101,14 @@ async def mark_of(journal: Journal, register: Register) -> Request:
     return entries[0].change.requests[0]
 
 
-def with_root(request: Request, root: Oid | None, level: int) -> Request:
+def with_root(request: Request, root: Oid | None) -> Request:
     """Encodes an object without a ref as a root. History has no field for it, so it takes the place
     of the idempotency key, which such a request lacks. Only this function and ``root_of`` know that
     format.
 
     The request needs a pack, because voters check the garbage collection mark only for requests
-    with packs or updates. At a lower cluster level, older nodes would not find the root."""
-    if root and request.packs and Feature.STORED_OBJECTS.allowed_at(level):
+    with packs or updates."""
+    if root and request.packs:
         return replace(request, key=_ROOT_PREFIX + root)
     return request
 

@@ -12,7 +12,7 @@ import structlog
 from node.config import Config
 from node.peers.catalog import Catalog
 from node.ports.errors import JournalDamaged, PermissionDenied, RepositoryAbsent, WrongKind
-from node.protocol.model.names import RepositoryName, name_allowed_at
+from node.protocol.model.names import RepositoryName
 from node.replica.parts import Storage
 from node.replica.replay import keep_aside, orphaned
 from node.replica.replicas import Replicas
@@ -35,7 +35,7 @@ async def _scan_folder(
     config: Config, storage: Storage, catalog: Catalog, replicas: Replicas, name: str
 ) -> None:
     replicas.check()
-    if not name_allowed_at(name, storage.journal.levels.current.active) or storage.fence.restoring:
+    if storage.fence.restoring:
         return
     key = RepositoryName.parse(name).key
     loaded = await storage.journal.load(key, config.voters)

@@ -17,7 +17,6 @@ from node.placement.moves.incoming_copies import ANSWER_S
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.events import Submitted
-from node.protocol.features import Feature
 from node.protocol.messages import CheckCopy, CopyState, Lost, MakeCopy, Moved, Query
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.handover import Handover
@@ -96,7 +95,6 @@ class Handovers:
         """Copies the repository and hands it over.
         A move is ``urgent`` if the old copy is lost or its node is draining."""
         config = self._env.config
-        # The list can be complete only from cluster level 2 on.
         if not self._cluster.catalog.complete:
             raise NotMoved("the list of repositories is not complete")
         for node in sorted(set(new.nodes) - set(old.nodes)):
@@ -160,7 +158,7 @@ class Handovers:
         """Returns the version below which a newcomer may backfill after the handover, or 0."""
         replica = await self._replicas.get(repository)
         position = replica.register.position
-        if not self._may_defer(position.version):
+        if position.version <= RECENT_VERSIONS:
             return 0
 
         async def is_whole(node: NodeId) -> bool:
@@ -172,10 +170,6 @@ class Handovers:
         staying = [node for node in replica.voters.nodes if node in new.nodes]
         whole = await asyncio.gather(*map(is_whole, staying))
         return position.version - RECENT_VERSIONS if sum(whole) >= new.majority else 0
-
-    def _may_defer(self, version: int) -> bool:
-        level = self._storage.journal.levels.current.active
-        return version > RECENT_VERSIONS and Feature.DEFERRED_HISTORY.allowed_at(level)
 
     # ------------------------------------------------------------ after a handover
 
@@ -209,7 +203,7 @@ class Handovers:
         )
         lacking = [state for state in states if state.missing]
         needed = len(voters.nodes)
-        if kept and not self._may_defer(register.position.version):
+        if kept and register.position.version <= RECENT_VERSIONS:
             needed = voters.majority
         if len(voters.nodes) - len(lacking) < needed:
             failure = Backfilling if all(state.copying for state in lacking) else NotMoved

@@ -68,8 +68,6 @@ class Pending:
 
     def writes_first(self, me: NodeId) -> bool:
         """Whether the coordinator must journal this request before any peer receives it (C15)."""
-        if self.submitted.write_first:
-            return True
         return self.submitted.request.node != me and not self.from_peer
 
     def unknown_at(self, timing: Timing) -> float:

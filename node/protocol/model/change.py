@@ -76,8 +76,7 @@ class ChangeKind(Enum):
 
 
 ADMINISTRATIVE = frozenset({ChangeKind.HANDOVER, ChangeKind.LABEL})
-"""Changes that require cluster level 2. They modify no files, and are also allowed on a deleted
-repository."""
+"""Changes that modify no files, and are also allowed on a deleted repository."""
 MAINTENANCE = ADMINISTRATIVE | frozenset(
     {ChangeKind.PACK, ChangeKind.MARK, ChangeKind.SWEEP, ChangeKind.DROP}
 )
@@ -196,14 +195,13 @@ class Request:
     label: Label | Unset = UNSET
     access_version: int | Unset = UNSET
     """The version of the access records that authorized ``actor``.
-    Set for pushes to an outpost, from level 3 on (H6)."""
+    Set for pushes to an outpost (H6)."""
     object_format: ObjectFormat | Unset = UNSET
     """The object format chosen by the repository's creator.
-    Set only in a creation request, from level 3 on."""
+    Set only in a creation request."""
     note: str | Unset = UNSET
-    """What the request does to a pull request (``pulls/notes.py``), from level 8 on.
-    Only webhooks use it. The digest leaves it out, so that the commands of 0.8.0 can still verify
-    a backup. The journal's checksums protect it from damage."""
+    """What the request does to a pull request (``pulls/notes.py``). Only webhooks use it.
+    Stored digests leave it out, so the journal's checksums protect it from damage."""
 
     def __post_init__(self) -> None:
         check_txn_id(self.txn)

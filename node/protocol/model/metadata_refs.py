@@ -5,16 +5,14 @@ protocol they are ordinary refs.
     refs/home/metadata/releases         all releases
     refs/home/metadata/level-4          an empty commit, which exists if the releases are in the
                                         format of cluster level 4
-    refs/home/metadata/pulls/…          pull requests (``service/pulls/store.py``), from level 8
+    refs/home/metadata/pulls/…          pull requests (``service/pulls/store.py``)
 
 No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never
-advertised. They require cluster level 3, because a node at level 2 would lose them in a restore or
-a recovery.
+advertised.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Sequence
 
-from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate, Request
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import HIDDEN_PREFIX
@@ -34,20 +32,6 @@ Only a cluster admin may use the option."""
 
 def is_metadata(ref: str) -> bool:
     return ref.startswith(METADATA_PREFIX)
-
-
-def feature_of(refs: Collection[str]) -> Feature:
-    """Returns the feature that a cluster needs to read these metadata refs."""
-    if any(ref.startswith(PULLS_PREFIX) for ref in refs):
-        return Feature.PULL_REQUESTS
-    return Feature.RELEASE_TREES if TREE_LEVEL_REF in refs else Feature.METADATA
-
-
-def refusal_to_restore(refs: Collection[str], level: int) -> str:
-    """Returns why a cluster at this level cannot take these metadata refs, or an empty string."""
-    feature = feature_of(refs)
-    what = "pull requests" if feature is Feature.PULL_REQUESTS else "statuses and releases"
-    return feature.refusal(f"restoring {what}", level)
 
 
 def count_without_metadata(refs: RefTable) -> int:

@@ -14,12 +14,10 @@ import re
 from dataclasses import dataclass, field
 from functools import lru_cache
 
-from node.protocol.features import Feature
 from node.protocol.model.ids import Digest, NodeId, Oid, OwnerId, RefName, RepoId, TxnId
 from node.protocol.model.object_format import OID_PATTERN
 
 STANDARD_NAMESPACES = ("refs/heads/", "refs/tags/", "refs/notes/")
-"""All other namespaces need cluster level 2."""
 
 REFUSED_NAMESPACES = {
     "replace": "replacement refs change what other commits appear to contain",
@@ -39,8 +37,7 @@ Never add one, because stored changes are checked too (U1)."""
 HIDDEN_PREFIX = "refs/home/"
 CONFLICTS_PREFIX = "refs/conflicts/"
 NODE_PREFIXES = (HIDDEN_PREFIX, CONFLICTS_PREFIX)
-"""From cluster level 2 on, nodes write refs with these prefixes for outposts
-(``outpost_refs.py``)."""
+"""Nodes write refs with these prefixes for outposts (``outpost_refs.py``)."""
 
 REF_NAME_LENGTH_MAX = 1024
 _HIDDEN_LENGTH_MAX = REF_NAME_LENGTH_MAX + 16
@@ -61,8 +58,6 @@ REPOSITORY_LENGTH_MAX = 100
 """The longest name of a repository, without its owner. This is GitHub's limit."""
 OWNER_LENGTH_MAX = 64
 FULL_NAME_LENGTH_MAX = OWNER_LENGTH_MAX + len("/") + REPOSITORY_LENGTH_MAX
-_SHORT_NAME_LENGTH_MAX = 64
-"""The longest name of a repository without ``Feature.LONG_NAMES``."""
 
 _SEGMENT = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 _REPOSITORY = re.compile(r"[A-Za-z0-9._][A-Za-z0-9._-]{0,99}")
@@ -80,8 +75,7 @@ _SURROGATE = re.compile("[\ud800-\udfff]")
 # ordinary refs.
 INCOMPLETE_PREFIXES = "refs/gitquorum/incomplete/", "refs/notes/gitquorum/incomplete/"
 """A ref with one of these prefixes marks an unfinished import or restore. The next part of the
-ref's name is ``import`` or ``restore``. The second prefix is for cluster level 1, which accepts
-only branches, tags and notes."""
+ref's name is ``import`` or ``restore``. The second prefix occurs only in stored repositories."""
 
 PIECES_PREFIXES = "refs/gitquorum/pieces/", "refs/notes/gitquorum/pieces/"
 """Prefixes of the refs that hold the pieces of a large update.
@@ -230,7 +224,7 @@ def check_ref_format(text: str, length_max: int = REF_NAME_LENGTH_MAX) -> RefNam
 
 
 def check_writable_ref(text: str) -> RefName:
-    """Validate a ref that a client wants to write, assuming the highest cluster level.
+    """Validate a ref that a client wants to write.
 
     Raises:
         BadRefName: if it is malformed or in one of the ``REFUSED_NAMESPACES``.
@@ -260,33 +254,6 @@ def check_stored_ref(text: str) -> RefName:
 def check_deletable_ref(text: str) -> RefName:
     """Return the ref if a client may delete it. Raises ``BadRefName`` otherwise."""
     return check_ref_format(text) if text.startswith(CONFLICTS_PREFIX) else check_writable_ref(text)
-
-
-def name_allowed_at(name: str, level: int) -> bool:
-    """Whether a cluster at ``level`` can store this valid ``owner/name``."""
-    return not _refusal_at(name, level)
-
-
-def _refusal_at(name: str, level: int) -> str:
-    short = name.partition("/")[2]
-    if len(short) > _SHORT_NAME_LENGTH_MAX and not Feature.LONG_NAMES.allowed_at(level):
-        what = f"a name of more than {_SHORT_NAME_LENGTH_MAX} characters"
-        return Feature.LONG_NAMES.refusal(what, level)
-    if short.startswith((".", "_")):
-        return Feature.MORE_NAMES.refusal("a name that begins with '.' or '_'", level)
-    return ""
-
-
-def check_ref_level(ref: str, level: int) -> None:
-    """Raises ``BadRefName`` if a cluster at ``level`` cannot store this ref."""
-    if not Feature.MORE_REFS.allowed_at(level) and not ref.startswith(STANDARD_NAMESPACES):
-        raise BadRefName(Feature.MORE_REFS.refusal("a ref other than a branch, tag or note", level))
-
-
-def check_name_level(name: str, level: int) -> None:
-    """Raises ``BadRepositoryName`` if a cluster at ``level`` cannot store this name."""
-    if refusal := _refusal_at(name, level):
-        raise BadRepositoryName(refusal)
 
 
 def check_node_id(text: str) -> NodeId:

@@ -32,7 +32,6 @@ class ObjectFormat(Enum):
     """A hash function. Each value is git's name for the function."""
 
     SHA1 = "sha1"
-    """The format of every repository below cluster level 3."""
     SHA256 = "sha256"
     """The default format from Git 3.0 on."""
 

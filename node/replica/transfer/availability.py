@@ -10,19 +10,17 @@ the damage.
 
 import asyncio
 from collections.abc import Collection, Sequence
-from contextlib import aclosing, suppress
+from contextlib import suppress
 from dataclasses import dataclass, field
 
 from node.peers.peers import Peers
-from node.ports.errors import FileLost, NotOnPeer, ReadUnavailable, StorageError, TransportError
-from node.protocol.features import Feature
-from node.protocol.messages import DownloadFile
+from node.ports.errors import FileLost, ReadUnavailable, StorageError, TransportError
 from node.protocol.model.ids import NodeId
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.protocol.queries import FILES_MAX, FileQuery
 from node.replica.parts import Environment, Storage
-from node.replica.transfer.bucket_copies import BucketCopies, matching
+from node.replica.transfer.bucket_copies import BucketCopies
 from node.replica.transfer.file_copies import FileCopies
 
 PEER_S = 5.0
@@ -94,8 +92,6 @@ class FileAvailability:
         Voters that do not answer are left out."""
         if await self._copies.recent_damage.includes(file):
             return True
-        if not self._can_query:
-            return False
 
         async def ask(peer: NodeId) -> bool:
             with suppress(TransportError):
@@ -104,10 +100,6 @@ class FileAvailability:
             return False
 
         return any(await asyncio.gather(*map(ask, self._answering & set(register.voters.nodes))))
-
-    @property
-    def _can_query(self) -> bool:
-        return self._storage.journal.levels.current.allows(Feature.FILE_QUERIES)
 
     @property
     def _answering(self) -> frozenset[NodeId]:
@@ -149,21 +141,6 @@ class FileAvailability:
             found.lost |= sought
 
     async def _held_by(self, peer: NodeId, files: tuple[LargeFile, ...]) -> set[LargeFile]:
-        if self._can_query:
-            report = await self._peers.request(peer, FileQuery(files), timeout_s=PEER_S)
-            held = set(report.held)
-            return {file for file in files if file.sha256 in held}
-
-        async def sends(file: LargeFile) -> bool:
-            """Nodes of all releases answer a download of no bytes."""
-            nothing = self._peers.download(
-                peer, DownloadFile(file, file.size_bytes), stall_s=PEER_S
-            )
-            with suppress(NotOnPeer):
-                async with aclosing(nothing):
-                    await anext(nothing, b"")
-                return True
-            return False
-
-        async with asyncio.timeout(PEER_S):
-            return await matching(files, sends)
+        report = await self._peers.request(peer, FileQuery(files), timeout_s=PEER_S)
+        held = set(report.held)
+        return {file for file in files if file.sha256 in held}

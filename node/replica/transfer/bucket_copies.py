@@ -17,9 +17,7 @@ import structlog
 from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all
 from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused
-from node.ports.journal import Journal
 from node.ports.large_files import Bucket
-from node.protocol.features import Feature
 from node.protocol.model.lfs import LargeFile
 from node.replica.transfer.file_copies import FileCopies, checked
 
@@ -36,10 +34,9 @@ log = structlog.get_logger()
 class BucketCopies:
     """This node's view of the files in the bucket. Methods raise ``BucketFailed``."""
 
-    def __init__(self, bucket: Bucket | None, journal: Journal, copies: FileCopies) -> None:
+    def __init__(self, bucket: Bucket | None, copies: FileCopies) -> None:
         self.is_configured = bucket is not None
         self._configured = bucket
-        self._journal = journal
         self._copies = copies
         self._listed: Collection[LargeFile] = ()
         """The list of damaged files, as it was last read."""
@@ -86,8 +83,6 @@ class BucketCopies:
 
     async def _update_list(self, intact: LargeFile | None = None) -> None:
         """Reads the list, and writes it if it lacks something that this node has found."""
-        if not self._journal.levels.current.allows(Feature.FILE_QUERIES):
-            return
         listed = dict.fromkeys(await self._bucket.damaged())
         self._listed = listed
         for file in listed.keys() & self._unlisted.keys():

@@ -28,7 +28,6 @@ from node.ports.errors import (
     StorageError,
     TransportError,
 )
-from node.ports.journal import Journal
 from node.ports.large_files import FileStore, IncomingFile
 from node.ports.stored import Stored
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
@@ -59,9 +58,9 @@ class FileCopies:
     """Fetches and serves this node's copies of large files. ``close`` stops its tasks."""
 
     def __init__(
-        self, config: Config, peers: Peers, journal: Journal, store: FileStore, transfers: Transfers
+        self, config: Config, peers: Peers, store: FileStore, transfers: Transfers
     ) -> None:
-        self.recent_damage = RecentDamage(peers.clock, journal, store)
+        self.recent_damage = RecentDamage(peers.clock, store)
         self.wanted: dict[LargeFile, None] = {}
         """Listed files that may be missing on this node, in the order of their requests."""
         self.lost: set[LargeFile] = set()

@@ -13,7 +13,7 @@ from weakref import WeakValueDictionary
 from node.common.tasks import cancel_all
 from node.config import Config
 from node.ports.errors import NodeError, PackRefused, TransportError
-from node.protocol.messages import Download, InlinePack, inline_bytes_max
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, Download, InlinePack
 from node.protocol.model.change import Change, ChangeKind, Needs, PackRef
 from node.protocol.model.ids import Digest, NodeId, RepoId
 from node.protocol.model.reasons import Reason
@@ -192,9 +192,8 @@ class Packs:
         storing a pack fails."""
         store = self._storage.store
         others = [node for node in holders if node in self._cluster.peers.others]
-        small_bytes_max = inline_bytes_max(self._storage.journal.levels.current.active)
         for pack in packs:
-            is_small = size_of(pack) <= small_bytes_max
+            is_small = size_of(pack) <= INLINE_PACK_BYTES_MAX
             keep = self._keep_in_memory if to_memory and is_small else store.stage_downloaded
             lock = self._downloading.setdefault(pack.sha256, asyncio.Lock())
             was_downloading = lock.locked()

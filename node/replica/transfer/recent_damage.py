@@ -1,7 +1,7 @@
 """Remembers the large files of which this node may recently have sent damaged bytes (L9).
 
-The list is saved from level 8 on, because a client can resume its download after a restart. The
-wall clock measures only the time between the saving and the loading.
+The list is saved, because a client can resume its download after a restart. The wall clock measures
+only the time between the saving and the loading.
 """
 
 import asyncio
@@ -9,10 +9,8 @@ from contextlib import suppress
 
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import StorageError
-from node.ports.journal import Journal
 from node.ports.large_files import FileStore
 from node.ports.system import Clock
-from node.protocol.features import Feature
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LargeFile
 
@@ -23,9 +21,8 @@ FILES_MAX = 10_000
 class RecentDamage:
     """A disk that fails leaves only the list in memory."""
 
-    def __init__(self, clock: Clock, journal: Journal, store: FileStore) -> None:
+    def __init__(self, clock: Clock, store: FileStore) -> None:
         self._clock = clock
-        self._journal = journal
         self._store = store
         self._found_at = BoundedDict[Digest, float](FILES_MAX)
         self._is_loaded = False
@@ -34,10 +31,9 @@ class RecentDamage:
     async def add(self, file: LargeFile) -> None:
         await self._load()
         self._found_at[file.sha256] = self._clock.now()
-        if self._journal.levels.current.allows(Feature.FILE_QUERIES):
-            with suppress(StorageError):
-                async with self._saving:
-                    await self._save()
+        with suppress(StorageError):
+            async with self._saving:
+                await self._save()
 
     async def includes(self, file: LargeFile) -> bool:
         await self._load()

@@ -109,7 +109,7 @@ class Relays:
     async def small_on_quorum(
         self, register: Register, files: Mapping[LargeFile, bytes], upload: TxnId
     ) -> None:
-        """Like ``on_quorum``, for small files in memory. It needs ``Feature.SMALL_FILES``."""
+        """Like ``on_quorum``, for small files in memory."""
         await self._require_quorum(register)
         inline = tuple(InlineFile(file, content) for file, content in files.items())
         message = StoreFiles(register.repository, inline, upload)

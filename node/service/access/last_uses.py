@@ -31,7 +31,6 @@ from node.peers.peers import Peers
 from node.ports.errors import Busy, ListUnreadable, StorageError, TransportError
 from node.ports.journal import Journal
 from node.ports.uses import Coverage, UseFile
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId
 from node.protocol.queries import CREDENTIALS_MAX, UseQuery, UseReport
 from node.service.access.authorizer import Access
@@ -49,8 +48,7 @@ log = structlog.get_logger()
 
 
 class LastUses:
-    """Without a ``file``, and below the cluster level that allows one, uses are kept only in
-    memory."""
+    """Without a ``file``, uses are kept only in memory."""
 
     def __init__(
         self, access: Access, peers: Peers, journal: Journal, file: UseFile | None
@@ -87,10 +85,9 @@ class LastUses:
             with suppress(TransportError):
                 reports[peer] = await self._peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)
 
-        if self._allowed:
-            with suppress(TimeoutError, Busy):
-                async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying.turn(ANY, client):
-                    await asyncio.gather(*map(ask, others - self._peers.silent))
+        with suppress(TimeoutError, Busy):
+            async with asyncio.timeout(QUERY_TIMEOUT_S), self._querying.turn(ANY, client):
+                await asyncio.gather(*map(ask, others - self._peers.silent))
         found = combined(
             query.credentials, [await self.report(query), *map(reports.get, others)], self._today
         )
@@ -169,16 +166,15 @@ class LastUses:
             await asyncio.sleep(SAVE_AFTER_S)
             self._recent.pending.clear()
             self._coverage()
-            if self._allowed:
-                try:
-                    await self._save(self._file)
-                    await self._prune(self._file)
-                except StorageError as error:
-                    self._on_failure(error)
+            try:
+                await self._save(self._file)
+                await self._prune(self._file)
+            except StorageError as error:
+                self._on_failure(error)
 
     async def close(self) -> None:
         """Saves the last uses, and tells the next process that nothing is missing."""
-        if self._file and self._allowed and not (self._access.open or self._journal.gone):
+        if self._file and not (self._access.open or self._journal.gone):
             day = self._coverage()
             boot = self._journal.epochs.epoch.boot
             try:
@@ -227,10 +223,6 @@ class LastUses:
         epoch = self._journal.epochs.epoch
         removed = sorted(self._peers.nodes.current.having("removed"))
         return sha256(repr((epoch.journal, epoch.incarnation, removed)).encode()).hexdigest()
-
-    @property
-    def _allowed(self) -> bool:
-        return self._journal.levels.current.allows(Feature.LAST_USE)
 
     @property
     def _today(self) -> int:

@@ -32,7 +32,6 @@ from node.maintenance.housekeeping.garbage_collection import obstacle_on_node
 from node.maintenance.housekeeping.gc_roots import kept_by_mark
 from node.maintenance.housekeeping.pack_replacement import NotReplaced, PackReplacement
 from node.ports.errors import NodeError, StorageError
-from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import Digest, Oid, RefName
 from node.protocol.model.lfs import LargeFile, LfsUpdate
@@ -97,7 +96,7 @@ class Archiver:
         """Archives all that is due. Raises ``NodeError``."""
         clock = self._env.clock
         has_archived = False
-        while register := self._register_if_allowed():
+        while register := self._register_if_voter():
             rank = 0 if has_archived else self._rank(register)
             archived = Archives(register.refs.resident).last_version
             since = max(archived, register.deleted_at_version)
@@ -113,11 +112,10 @@ class Archiver:
             has_archived = True
             await asyncio.sleep(REST * (clock.now() - began_at))
 
-    def _register_if_allowed(self) -> Register | None:
+    def _register_if_voter(self) -> Register | None:
         config = self._env.config
-        allowed = self._storage.journal.levels.current.allows(Feature.RECORD_ARCHIVES)
         replica = self._replicas.peek(ACCESS_REPOSITORY.key)
-        if not (allowed and config.sweep_share and self._replicas.open and replica):
+        if not (config.sweep_share and self._replicas.open and replica):
             return None
         register = replica.register
         return register if config.me in register.voters.nodes else None

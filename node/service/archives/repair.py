@@ -18,10 +18,8 @@ import structlog
 from node.access.archive import Archive, Archives, Block, blobs_in, blocks_of, content_of
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import Credential, Right
-from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import NodeError, RepositoryAbsent
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import Digest
 from node.protocol.model.lfs import LfsUpdate
@@ -85,8 +83,8 @@ class ArchiveRepair:
         self._access = access
         self._reads = reads
         self._writes = writes
-        self._given_up: dict[Archive, tuple[bool, tuple[Digest, ...]]] = {}
-        """The archives that stay incomplete until the level, or their range's archives, change."""
+        self._given_up: dict[Archive, tuple[Digest, ...]] = {}
+        """The archives that stay incomplete until their range's archives change."""
         self._gathering = asyncio.Lock()
         """Keeps the archives of only one range in memory."""
 
@@ -113,8 +111,7 @@ class ArchiveRepair:
             self._given_up.pop(archive, None)
             return
         of_range = Archives(register.refs.resident).names_at(archive.last_version)
-        circumstances = self._allows_losses, of_range
-        if self._given_up.get(archive) == circumstances:
+        if self._given_up.get(archive) == of_range:
             return
         if listed and await self._old_records.fetch(listed.file):
             return
@@ -122,11 +119,7 @@ class ArchiveRepair:
         has_sources = listed or await self._storage.store.files.remains(archive.sha256)
         if has_sources and await self._repair(register, archive) is None:
             return
-        self._given_up[archive] = circumstances
-
-    @property
-    def _allows_losses(self) -> bool:
-        return self._storage.journal.levels.current.allows(Feature.LOST_ARCHIVES)
+        self._given_up[archive] = of_range
 
     async def _repair(self, register: Register, archive: Archive) -> Loss | None:
         """Returns ``None`` if the archive is whole again."""
@@ -136,7 +129,7 @@ class ArchiveRepair:
             await self._archiver.store(register, archive.last_version, found.content)
             log.info("archive rebuilt", file=archive.sha256)
             return None
-        if found.has_unsaved and self._allows_losses:
+        if found.has_unsaved:
             await self._archiver.store(register, archive.last_version, found.content)
             log.warning("archive salvaged", file=archive.sha256, lost=found.loss.records_lost)
         return found.loss
@@ -189,12 +182,8 @@ class ArchiveRepair:
 
     async def accept(self, name: Digest, *, by: Credential) -> Loss | None:
         """Saves what is left of an archive, and drops its file. Returns ``None`` if the archive is
-        not lost, or could be rebuilt. Raises ``UpgradeRefused``."""
+        not lost, or could be rebuilt."""
         who = await self._access.require(by, Right.OPERATOR)
-        level = self._storage.journal.levels.current.active
-        refusal = Feature.LOST_ARCHIVES.refusal("accepting the loss of an archive", level)
-        if refusal:
-            raise UpgradeRefused(refusal)
         register = await self._reads.read(ACCESS_REPOSITORY, Consistency.LINEARIZABLE)
         archives = Archives(register.refs.resident)
         archive = next((each for each in archives if each.sha256 == name), None)

@@ -24,7 +24,6 @@ from node.membership.node_list import ANSWER_S, NodeListKeeper
 from node.membership.replacements import Replacements
 from node.membership.welcome import shares_host, welcome
 from node.ports.errors import NodeError, ReadUnavailable, TransportError
-from node.protocol.features import Feature
 from node.protocol.messages import Pong
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.reasons import Reason
@@ -562,11 +561,6 @@ class NodeService:
     # ------------------------------------------------------------ writing
 
     async def _begin(self) -> None:
-        refusal = Feature.NODE_CHANGES.refusal(
-            "changing nodes", self._storage.journal.levels.current.active
-        )
-        if refusal:
-            raise NodeChangeRefused(refusal)
         if self._config.quorum.isdecimal():
             raise NodeChangeRefused(
                 "the number of voters cannot change with a numeric quorum: "

@@ -82,7 +82,7 @@ class PeerHeartbeats:
             unheard=tuple(sorted(peers.others.difference(peers.heartbeats.heard))),
             outposts=self.cluster.outposts.outgoing_reports or UNSET,
             at_ms=peers.clock.own_ms(),
-            time=peers.clock.shared(mine.levels.active),
+            time=peers.clock.shared(),
             version=VERSION,
             http_fallback=peers.router.has_fallback,
             free_bytes=self.disk.free_bytes,

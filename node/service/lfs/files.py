@@ -263,7 +263,7 @@ class LargeFileService:
                 if obstacle:
                     raise NoQuorum(obstacle)
                 async with self.limiter.turn(account):
-                    if self._bucket is None and is_small(file) and self._small.are_allowed:
+                    if self._bucket is None and is_small(file):
                         return await self._small.upload(register, file, pieces, by, who.name)
                     if self._bucket is None:
                         await self._relays.on_quorum(register, file, txn, pieces)

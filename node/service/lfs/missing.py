@@ -20,7 +20,6 @@ from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.packing import Repacker
-from node.protocol.features import Feature
 from node.protocol.model.ids import Digest, RepoId
 from node.protocol.model.register import Register
 from node.replica.parts import Storage
@@ -100,9 +99,7 @@ class MissingFiles:
                 'a cluster with access = "open" keeps no repository settings, '
                 "so it cannot record an accepted loss"
             )
-        return Feature.LFS_SETTINGS.refusal(
-            "accepting the loss", self._storage.journal.levels.current.active
-        )
+        return ""
 
     async def of(
         self, register: Register, wait_s: float, undeliverable: Set[Digest] = frozenset()

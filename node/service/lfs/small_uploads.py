@@ -20,7 +20,6 @@ from node.access.rules import Credential, Right
 from node.common.bounded_dict import BoundedDict
 from node.ports.errors import FileRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, Request
 from node.protocol.model.ids import RepoId
 from node.protocol.model.lfs import LargeFile, LfsUpdate
@@ -60,10 +59,6 @@ class SmallUploads:
         self._access = access
         self._open: dict[_Key, _Group] = {}
         self._last = BoundedDict[_Key, _Write](CLIENTS_MAX)
-
-    @property
-    def are_allowed(self) -> bool:
-        return Feature.SMALL_FILES.allowed_at(self._storage.journal.levels.current.active)
 
     async def upload(
         self,

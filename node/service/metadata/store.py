@@ -24,7 +24,7 @@ from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
-from node.protocol.messages import InlinePack, inline_bytes_max
+from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
 from node.protocol.model.metadata_refs import RELEASES_REF, STATUSES_PREFIX, TREE_LEVEL_REF
@@ -362,7 +362,7 @@ class MetadataStore:
             dropped=dropped,
             note=note or UNSET,
         )
-        if size_of(pack) <= inline_bytes_max(self._storage.journal.levels.current.active):
+        if size_of(pack) <= INLINE_PACK_BYTES_MAX:
             await self._storage.store.stage_inline([(pack, content)])
             inline_bytes = size_of(pack)
         else:

@@ -7,7 +7,6 @@ from typing import NamedTuple
 
 from node.ports.errors import TransportError
 from node.ports.journal import Journal
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import Lock
 from node.protocol.queries import LOCKS_PAGE_MAX, LockPage, LockQuery
@@ -30,7 +29,7 @@ async def held_locks(journal: Journal, cluster: ClusterView, query: LockQuery) -
     nodes = cluster.nodes
 
     async def ask(peer: NodeId) -> LockPage | None:
-        if peer in peers.silent or not journal.levels.current.allows(Feature.LOCK_QUERIES):
+        if peer in peers.silent:
             return None
         try:
             return await peers.request(peer, query, timeout_s=QUERY_TIMEOUT_S)

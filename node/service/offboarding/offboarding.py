@@ -209,7 +209,6 @@ class Offboarding:
         await self._admit(by)
         access = self._access.state
         now = self._access.now
-        level = self._journal.levels.current.active
         surveys: dict[str, Survey] = {}
         found: dict[str, list[Effect]] = {}
         examined = 0
@@ -218,7 +217,7 @@ class Offboarding:
             examined += 1
             if access.present_owner(name) == name and has_left(access, name):
                 removing = is_removed(access, name)
-                survey = Survey(access, name, now, level, removing=removing, trash=self._trashed)
+                survey = Survey(access, name, now, removing=removing, trash=self._trashed)
                 effects = (await self._page(survey, "", EXAMINED_MAX, with_locks=False)).effects
                 examined += len(effects)
                 if removing:
@@ -257,7 +256,7 @@ class Offboarding:
             if access.present_owner(name) != name or not has_left(access, name):
                 continue
             removing = is_removed(access, name)
-            survey = Survey(access, name, self._access.now, active, removing=removing)
+            survey = Survey(access, name, self._access.now, removing=removing)
             for _, effects in chain(survey.created(""), survey.created_in_parts("")):
                 for effect in effects:
                     if effect.is_issued and not has_left(access, effect.record):
@@ -302,7 +301,6 @@ class Offboarding:
             access,
             name,
             self._access.now,
-            self._journal.levels.current.active,
             removing=departure.removing,
             successor=successor,
             caller=who.name,

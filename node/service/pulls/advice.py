@@ -5,8 +5,6 @@ from collections.abc import Sequence
 
 from node.access.protection.protect import Rule, covering, lists_client
 from node.access.rules import Who, right_of
-from node.ports.journal import Journal
-from node.protocol.features import Feature
 from node.protocol.model.ids import RefName
 from node.protocol.model.register import Register
 from node.pulls.records import Pull, Summary
@@ -21,15 +19,9 @@ LANDINGS_MAX = 8
 class Advice:
     """Methods raise ``NodeError``."""
 
-    def __init__(self, journal: Journal, reader: PullReader, access: Access) -> None:
-        self._journal = journal
+    def __init__(self, reader: PullReader, access: Access) -> None:
         self._reader = reader
         self._access = access
-
-    @property
-    def is_available(self) -> bool:
-        """Whether the cluster's level has pull requests."""
-        return self._journal.levels.current.allows(Feature.PULL_REQUESTS)
 
     async def open_by_head(self, register: Register) -> dict[str, list[Summary]]:
         found: dict[str, list[Summary]] = {}

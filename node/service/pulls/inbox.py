@@ -18,8 +18,6 @@ from node.access.rules import Who
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter
 from node.common.tasks import cancel_all
 from node.ports.errors import NodeError
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.queries import PULLS_MAX, CopyPulls, PullQuery, PullReport
 from node.pulls import waiting
@@ -48,13 +46,11 @@ class Found:
 class Inbox:
     def __init__(
         self,
-        levels: LevelStore,
         cluster: ClusterView,
         local: OpenPulls,
         access: Access,
         limiter: ConcurrencyLimiter,
     ) -> None:
-        self._levels = levels
         self._nodes = cluster.nodes
         self._peers = cluster.peers
         self._catalog = cluster.catalog
@@ -67,8 +63,6 @@ class Inbox:
     ) -> Found:
         """Returns the requests of ``author``, and those that wait for ``reviewer``, in the
         repositories that ``who`` may read now. Raises ``Busy``."""
-        if not self._levels.current.allows(Feature.PULL_REQUESTS):
-            return Found()
         query = PullQuery(who.holder, author, reviewer, self._catalog.version)
         async with self._limiter.turn(ANY, client):
             reports = await self._ask(query)

@@ -67,15 +67,15 @@ def pull_service(
     makers = CredentialMakers(records, access)
     statuses = RequiredStatuses(reads, metadata, access)
     reader = PullReader(store, pushers, makers, metadata, statuses, locks, access)
-    writer = PullWriter(env, storage, reads, metadata, reader, access, quotas)
+    writer = PullWriter(env, reads, metadata, reader, access, quotas)
     open_pulls = OpenPulls(env, storage, cluster, replicas, reads, reader, access, tasks)
     return PullService(
         reader=reader,
-        advice=Advice(storage.journal, reader, access),
+        advice=Advice(reader, access),
         requests=Requests(storage.journal.levels, reader, writer, pushers, access),
         reviews=Reviews(reader, writer, FormerBases(history), access),
         merges=Merges(reader, writer, pushes, statuses, access),
         report=ReviewReport(history, store, RuleHistory(history, old_records, reads, access)),
-        inbox=Inbox(storage.journal.levels, cluster, open_pulls, access, reads.limiter),
+        inbox=Inbox(cluster, open_pulls, access, reads.limiter),
         keeper=CommitKeeper(env, storage, replicas, reads, contents, metadata, store),
     )

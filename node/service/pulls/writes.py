@@ -16,10 +16,8 @@ from typing import Generic, NamedTuple, TypeVar
 
 from node.access.rules import Credential, Decision, Right, Ruling, Who
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import AccessRefused, Busy, RepositoryIncomplete
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId, TxnId
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
@@ -28,7 +26,7 @@ from node.pulls.commits import Commits
 from node.pulls.edits import Edited, check_unwritten
 from node.pulls.people import login_of
 from node.pulls.records import IDS_PER_REQUEST, Counter, Receipt
-from node.replica.parts import Environment, Storage
+from node.replica.parts import Environment
 from node.service.access.authorizer import Access
 from node.service.metadata.store import MetadataStore
 from node.service.pulls.announcements import note_for
@@ -95,7 +93,6 @@ class PullWriter:
     def __init__(
         self,
         env: Environment,
-        storage: Storage,
         reads: Reads,
         metadata: MetadataStore,
         reader: PullReader,
@@ -103,7 +100,6 @@ class PullWriter:
         quotas: QuotaService,
     ) -> None:
         self._env = env
-        self._storage = storage
         self._reads = reads
         self._metadata = metadata
         self._reader = reader
@@ -124,10 +120,6 @@ class PullWriter:
         """Makes attempts until one decides. This node's writes with the same ``turn`` would only
         compete for a ref, so they wait for each other."""
         who = await self.admit(caller, right)
-        level = self._storage.journal.levels.current.active
-        if refusal := Feature.PULL_REQUESTS.refusal("a pull request", level):
-            raise UpgradeRefused(refusal)
-
         clock = self._env.clock
         limit_s = self._env.config.timing.limit_s
         pause_s = PAUSE_S

@@ -263,7 +263,7 @@ class AccessEdits:
                 needed[CLUSTER] = Right.ADMIN
             check_issuers(access, changed, self._issuers)
             if not settles_later:
-                require_settled(access, changed, self._access.now, self._levels.current.active)
+                require_settled(access, changed, self._access.now)
             result.changes = changes_of(access, changed)
             notes[:0] = stopped_notes(access, changed, result.changes, who, self._access.now)
             notes.extend(demotion_notes(access, changed))
@@ -343,9 +343,7 @@ class AccessEdits:
                     None if old and old.expires_at and old.ended(now) else old,
                     now,
                 )
-            changed, refused = with_tokens(
-                access, holder, [*patches.values()], now, self._levels.current.active
-            )
+            changed, refused = with_tokens(access, holder, [*patches.values()], now)
             results.update(
                 (number, refused[position])
                 for position, number in enumerate(patches)
@@ -574,7 +572,6 @@ class AccessEdits:
 
         tags = storable(
             changed,
-            self._levels.current.active,
             partial(secrets.token_hex, ID_BYTES),
             self._access.state.record,
         )

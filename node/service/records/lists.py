@@ -31,7 +31,6 @@ from node.catalog.repositories import (
     Listing,
     Lists,
     cluster_tag,
-    key_of,
 )
 from node.catalog.repository_edits import Tags, listed
 from node.membership.upgrade import UpgradeRefused
@@ -41,7 +40,7 @@ from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, RepoId
-from node.protocol.model.names import RepositoryName, check_name_level
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.reasons import Reason
 from node.protocol.model.refs import Ref
 from node.protocol.model.register import Register
@@ -131,10 +130,7 @@ class ListWriter:
         unused: UnusedKey | None = None,
     ) -> Outcome:
         """Write ``tags`` atomically.
-        The outcome is REJECTED if a tag's current value differs from the value in ``old``.
-        Raises ``BadRepositoryName`` if the cluster's level does not allow a name in the list."""
-        for name in filter(None, map(key_of, tags)):
-            check_name_level(name, self._storage.journal.levels.current.active)
+        The outcome is REJECTED if a tag's current value differs from the value in ``old``."""
         refs = self._access.refs
         # Otherwise it is rejected.
         if refs is old or all(refs.get(tag) == old.get(tag) for tag in tags):

@@ -28,13 +28,9 @@ class Restorations:
     async def begin(self, restoration: Restoration, *, by: Credential) -> None:
         """Raises ``UpgradeRefused`` while some nodes might ignore the record."""
         who = await self._access.require(by, Right.ADMIN)
-        feature = Feature.EARLIER_ORIGINS if restoration.earlier else Feature.TAKEOVERS
-        if restoration.run:
-            feature = Feature.RESTORE_RUNS
-        if restoration.credentials_revoked:
-            feature = Feature.RESTORED_REVOCATIONS
-        refusal = feature.refusal("recording a restore", self._levels.current.active)
-        if refusal:
+        level = self._levels.current.active
+        refusal = Feature.RESTORED_REVOCATIONS.refusal("recording a restore", level)
+        if refusal and restoration.credentials_revoked:
             raise UpgradeRefused(refusal)
         await self._writer.update(who.name, lambda lists: begun(lists, restoration))
 

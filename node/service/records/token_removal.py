@@ -19,8 +19,6 @@ from node.access.state import AccessState
 from node.access.terms import Term
 from node.catalog.repository_edits import Tags, touched
 from node.ports.errors import NodeError
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.replica.parts import ClusterView, Environment
 from node.service.access.authorizer import Access
 from node.service.records.lists import ListWriter
@@ -37,13 +35,11 @@ class TokenRemoval:
     def __init__(
         self,
         env: Environment,
-        levels: LevelStore,
         cluster: ClusterView,
         access: Access,
         writer: ListWriter,
     ) -> None:
         self._env = env
-        self._levels = levels
         self._peers = cluster.peers
         self._access = access
         self._writer = writer
@@ -61,8 +57,7 @@ class TokenRemoval:
     async def round(self) -> None:
         """Raises ``NodeError``, also if no majority of the clocks agrees."""
         holder = self._holder_after("")
-        # An earlier release would take the removal for a revocation (H6).
-        if not holder or not self._levels.current.allows(Feature.TOKEN_REMOVAL):
+        if not holder:
             return
         now = await self._env.clock.confirmed()
         while holder:

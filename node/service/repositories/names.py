@@ -116,8 +116,7 @@ class NameService:
     ) -> Outcome:
         """Creates a repository, or returns REJECTED if it exists. If it was created with the same
         ``key``, returns the original outcome again. Raises ``RecordRefused`` if ``home`` names no
-        region, or if the cluster's level is too low for ``object_format``. A repository without an
-        ``object_format`` takes the format of its first push."""
+        region. A repository without an ``object_format`` takes the format of its first push."""
         who = await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
         source = parent.repository if parent else ""
         writer = (
@@ -128,7 +127,8 @@ class NameService:
         admit = partial(self.admit_creation if writer else self.admit_name, by, name)
         if home:
             self._cluster.nodes.check_region(home)
-        object_format = parent.chosen_format if parent else self._writes.recordable(object_format)
+        if parent:
+            object_format = parent.chosen_format
         try:
             await self._writer.prepare()
             if writer:  # only the list knows which names were used before

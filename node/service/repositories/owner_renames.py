@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from functools import partial
 from itertools import islice
 
-from node.access.records import Group, RecordRefused, Removed, User, check_level
+from node.access.records import Group, RecordRefused, User
 from node.access.rules import Credential, Right
 from node.access.state import AccessState
 from node.access.terms import Term
@@ -20,7 +20,6 @@ from node.catalog.index import Kind
 from node.catalog.repository_edits import Tags
 from node.peers.catalog import Catalog
 from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable
-from node.ports.journal import LevelStore
 from node.protocol.model.ids import OwnerId, RepoId
 from node.protocol.model.names import RepositoryName
 from node.replica.parts import Environment
@@ -57,14 +56,12 @@ class OwnerRenames:
         self,
         env: Environment,
         catalog: Catalog,
-        levels: LevelStore,
         access: Access,
         writer: ListWriter,
         transitions: Transitions,
     ) -> None:
         self._env = env
         self._catalog = catalog
-        self._levels = levels
         self._access = access
         self._writer = writer
         self._transitions = transitions
@@ -83,7 +80,6 @@ class OwnerRenames:
             raise RecordRefused(
                 "an open cluster has no accounts or groups: rename each repository instead"
             )
-        check_level(Removed(renamed_to=new), self._levels.current.active)
         await self._access.refresh()
         self._renamed(old, new, self._access.state)  # a mistyped name must not enable the list
         await self._writer.enable(actor)

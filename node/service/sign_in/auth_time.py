@@ -5,8 +5,8 @@ The fact is a cluster record. A cookie could not hold it, because whoever contro
 start a new session. Issuers configure claims for each client, so the record is about one client ID,
 and a new client starts without it.
 
-Until the cluster level and a majority allow the write, the fact is only in this node's memory, and
-each sign-in tries again.
+Until a majority allows the write, the fact is only in this node's memory, and each sign-in tries
+again.
 """
 
 from contextlib import suppress
@@ -15,8 +15,6 @@ from hashlib import sha256
 from node.catalog.repositories import Lists
 from node.config import Issuer
 from node.ports.errors import NodeError
-from node.ports.journal import LevelStore
-from node.protocol.features import Feature
 from node.service.access.authorizer import Access
 from node.service.access.code_flow import Fields, SignInUnavailable, advertises_auth_time
 from node.service.records.lists import ListWriter
@@ -25,8 +23,7 @@ from node.service.records.lists import ListWriter
 class AuthTimeSenders:
     """The issuers that have sent ``auth_time`` to this cluster."""
 
-    def __init__(self, levels: LevelStore, access: Access, writer: ListWriter) -> None:
-        self._levels = levels
+    def __init__(self, access: Access, writer: ListWriter) -> None:
         self._access = access
         self._writer = writer
         self._seen: set[str] = set()
@@ -40,7 +37,7 @@ class AuthTimeSenders:
 
         if claims.get("auth_time") is not None:
             self._seen.add(key)
-        if key in self._seen and self._can_store and not self._is_stored(key):
+        if key in self._seen and not self._is_stored(key):
             with suppress(NodeError):  # People must be able to sign in during an outage.
                 await self._writer.update(f"operator/sign-in-{issuer.name}", record)
 
@@ -54,10 +51,6 @@ class AuthTimeSenders:
             problem = f"this node cannot ask its peers whether {issuer.name} sends auth_time"
             raise SignInUnavailable(f"nothing was confirmed, because {problem}: try again")
         return self._is_stored(key)
-
-    @property
-    def _can_store(self) -> bool:
-        return Feature.SHARED_AUTH_TIME.allowed_at(self._levels.current.active)
 
     def _is_stored(self, key: str) -> bool:
         return key in self._access.state.lists.cluster

@@ -21,9 +21,7 @@ from node.access.rules import CLUSTER, RIGHTS, SELF, Credential, Login, Right, R
 from node.access.state import AccessState
 from node.config import Config, Issuer
 from node.ports.errors import AccessRefused
-from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.names import NameRefused, check_owner
 from node.service.access import code_flow
 from node.service.access.authorizer import Access
@@ -45,18 +43,16 @@ class SignIns:
     def __init__(
         self,
         config: Config,
-        levels: LevelStore,
         access: Access,
         edits: AccessEdits,
         directory: Directory,
         writer: ListWriter,
     ) -> None:
         self._config = config
-        self._levels = levels
         self._access = access
         self._edits = edits
         self._directory = directory
-        self._auth_time = AuthTimeSenders(levels, access, writer)
+        self._auth_time = AuthTimeSenders(access, writer)
         self._redeeming = asyncio.Semaphore(REDEEMING_MAX)
         self.issuers = {
             issuer.name: issuer for issuer in config.issuers if issuer.client_id and not access.open
@@ -65,7 +61,6 @@ class SignIns:
 
     async def start(self, issuer: Issuer, redirect_uri: str, *, again: bool) -> tuple[Attempt, str]:
         """Returns a new attempt, and the URL to which the browser must go."""
-        self._check_level()
         return await code_flow.start(
             self._access.issuers, issuer, redirect_uri, self._access.time, again=again
         )
@@ -98,7 +93,6 @@ class SignIns:
         It includes a JWT's hash, so the user can confirm forms with that JWT."""
         if self._access.open or not logins.is_jwt(secret):
             return await self._admit(self._access.signing_in(secret))
-        self._check_level()
         by = await self._admit(await self._access.credential(secret))
         return Credential(Credential.of(secret).sha256, login=by.login)
 
@@ -107,13 +101,6 @@ class SignIns:
             yield issuer.name_claim
         if issuer.groups:
             yield issuer.groups_claim
-
-    def _check_level(self) -> None:
-        refusal = Feature.BROWSER_LOGIN.refusal(
-            "company login in the browser", self._levels.current.active
-        )
-        if refusal:
-            raise SignInRefused(refusal)
 
     async def _admit(self, by: Credential) -> Credential:
         decision = await self._access.decide(by, Right.FETCH, SELF)
@@ -148,10 +135,7 @@ class SignIns:
             if not isinstance(state.record(state.present_owner(group)) or Group(), Group):
                 log.warning("group of an issuer not filled", issuer=issuer.name, group=group)
         roles = _roles(issuer, claims.get(issuer.groups_claim))
-        # Nodes of earlier releases know no user IDs.
-        subject = (
-            Feature.FURTHER_LINKS.allowed_at(self._levels.current.active) and login.user_id
-        ) or login.subject
+        subject = login.user_id or login.subject
         patch = partial(_patch, login=login, new_name=name, new_subject=subject, roles=roles)
         if patch(state):
             outcome = await self._edits.change(

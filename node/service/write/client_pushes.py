@@ -13,14 +13,12 @@ from node.ports.errors import AccessRefused, HistorySkipped
 from node.ports.journal import Journal
 from node.ports.objects import Quarantine
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID, RefName, TxnId
 from node.protocol.model.metadata_refs import (
     METADATA_PREFIX,
     RESTORE_OPTION,
     is_metadata,
-    refusal_to_restore,
     shown_updates,
 )
 from node.protocol.model.names import RESTORED_REFS_OPTION, RepositoryName
@@ -73,7 +71,7 @@ class ClientPushes:
         who = await self._access.require(by, Right.WRITE, name.key)
         client = ClientPusher(self._access, self._protector, request, by, who)
         is_at_outpost = isinstance(name, Resolved) and name.outpost
-        if is_at_outpost and self._journal.levels.current.allows(Feature.ACCESS_VERSIONS):
+        if is_at_outpost:
             # There must be no await between the access check and this line.
             client.access_version = self._catalog.version
 
@@ -226,18 +224,14 @@ class RestorePusher(Pusher):
         await self._protector.admit_restored_metadata(self._name, self._who, revalidation)
         return await super().protect(updates, quarantine, revalidation)
 
-    def select(
-        self, commands: Sequence[Command], level: int
-    ) -> tuple[Sequence[RefUpdate], Refusals]:
-        reason = refusal_to_restore([command.ref for command in commands], level)
-        if not reason and not all(map(_creates_metadata, commands)):
-            reason = (
-                f"a push with the option {RESTORE_OPTION.decode()} may only create refs below "
-                f"{METADATA_PREFIX}"
-            )
-        if reason:
-            return (), {RefName(command.ref): reason for command in commands}
-        return super().select(commands, level)
+    def select(self, commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
+        if all(map(_creates_metadata, commands)):
+            return super().select(commands)
+        reason = (
+            f"a push with the option {RESTORE_OPTION.decode()} may only create refs below "
+            f"{METADATA_PREFIX}"
+        )
+        return (), {RefName(command.ref): reason for command in commands}
 
 
 def _creates_metadata(command: Command) -> bool:

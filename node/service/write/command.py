@@ -11,7 +11,6 @@ from node.protocol.model.names import (
     NameRefused,
     RepositoryName,
     check_deletable_ref,
-    check_ref_level,
     check_writable_ref,
 )
 from node.protocol.model.reasons import Reason
@@ -88,9 +87,9 @@ class PushRequest:
 
 
 def select(
-    commands: Sequence[Command], level: int, *, client: bool = True
+    commands: Sequence[Command], *, client: bool = True
 ) -> tuple[Sequence[RefUpdate], Refusals]:
-    """Returns the commands that are valid at this cluster level, and why the others are refused."""
+    """Returns the commands that are valid, and why the others are refused."""
     times = Counter(command.ref for command in commands)
     updates: list[RefUpdate] = []
     refusals: Refusals = {}
@@ -106,7 +105,6 @@ def select(
                     check = check_deletable_ref if command.deletes else check_writable_ref
                     check(ref)
                 update = RefUpdate(ref, command.old, command.new)
-                check_ref_level(ref, level)
             except NameRefused as error:
                 refusals[ref] = str(error)
                 continue

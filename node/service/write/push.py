@@ -42,8 +42,7 @@ from node.ports.errors import (
 from node.ports.objects import EMPTY_PACK, Quarantine
 from node.ports.system import Clock
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
-from node.protocol.messages import inline_bytes_max
+from node.protocol.messages import INLINE_PACK_BYTES_MAX
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import Digest, RefName, TxnId
 from node.protocol.model.names import RepositoryName
@@ -165,8 +164,7 @@ class Pushes:
             Exceptions from ``request.pack`` propagate.
         """
         txn = request.txn or self._env.entropy.txn_id()
-        level = self._storage.journal.levels.current.active
-        updates, refusals = pusher.select(request.commands, level)
+        updates, refusals = pusher.select(request.commands)
         if _nothing_left(request, updates, refusals):
             return _rejected(txn, refusals)
 
@@ -226,14 +224,13 @@ class Pushes:
     async def _refuses_format(self, push: _Push) -> str:
         """Returns the reason for refusing the push's object format, or an empty string."""
         name = push.request.name
-        level = self._storage.journal.levels.current.active
         register = (await self._replicas.get(name.key)).register
         if push.object_format is register.object_format:
             return ""
         is_fixed = register.exists and not register.takes_any_format
         if is_fixed or not push.pusher.may_choose_format:
             return other_format(register.object_format, push.object_format)
-        return Feature.SHA256.refusal("a SHA-256 repository", level)
+        return ""
 
     async def _receive(self, push: _Push) -> Quarantine:
         """Receives the pack. Only a buffered pack can be validated twice, so the node catches up
@@ -279,7 +276,7 @@ class Pushes:
             write_out=partial(self._write_out, push),
             source_bytes=push.request.source_bytes,
             object_format=push.object_format,
-            inline_bytes_max=inline_bytes_max(self._storage.journal.levels.current.active),
+            inline_bytes_max=INLINE_PACK_BYTES_MAX,
             client=client_of(push.pusher.actor),
         )
 

@@ -43,10 +43,8 @@ class Pusher:
         self.actor = actor
         self.admit = admit
 
-    def select(
-        self, commands: Sequence[Command], level: int
-    ) -> tuple[Sequence[RefUpdate], Refusals]:
-        return select(commands, level, client=False)
+    def select(self, commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
+        return select(commands, client=False)
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation
@@ -100,10 +98,8 @@ class ClientPusher(Pusher):
             )
             raise AccessRefused(Decision(Ruling.FORBIDDEN, who, reason))
 
-    def select(
-        self, commands: Sequence[Command], level: int
-    ) -> tuple[Sequence[RefUpdate], Refusals]:
-        return select(commands, level, client=True)
+    def select(self, commands: Sequence[Command]) -> tuple[Sequence[RefUpdate], Refusals]:
+        return select(commands, client=True)
 
     async def protect(
         self, updates: Sequence[RefUpdate], quarantine: Quarantine, revalidation: Revalidation

@@ -36,8 +36,6 @@ from node.ports.errors import (
 from node.ports.journal import Journal
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.recent_keys import PUSH_KEY_PREFIX
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.messages import HistoryEntry, PushQuery, PushReport
 from node.protocol.model.ids import ZERO_OID, NodeId, Oid, RefName, TxnId, digest_of
 from node.protocol.model.names import RepositoryName
@@ -192,7 +190,7 @@ class Repeats:
     async def _may_write_again(self, arrival: Arrival, identical: IdenticalPushes) -> bool:
         """Whether the client has read the refs since the identical push was overwritten, as a
         deliberate push does (D3)."""
-        if not (arrival.from_git and self._may_query):
+        if not arrival.from_git:
             return True
         version = identical.overwritten_at or identical.version + 1
         reports = await self._reports(arrival)
@@ -202,7 +200,7 @@ class Repeats:
         """Whether the repository has just received the requested name, and no voter has shown it to
         the client since (D5)."""
         listing = self._catalog.get(replica.repository)
-        if not (listing and arrival.from_git and self._may_query):
+        if not (listing and arrival.from_git):
             return False
         if requested_name(arrival.name).key != listing.key:
             return False
@@ -287,10 +285,6 @@ class Repeats:
             replica = await self._replicas.get(key)
             return Register(key, replica.voters, absent.position)
 
-    @property
-    def _may_query(self) -> bool:
-        return self._journal.levels.current.allows(Feature.PUSH_QUERIES)
-
     async def _reports(self, arrival: Arrival) -> Reports:
         replica = await self._replicas.get(arrival.name.key)
         query = PushQuery(replica.repository, arrival.key, arrival.client)
@@ -298,7 +292,7 @@ class Repeats:
         return [replica.report(query), *others]
 
     async def _report_of(self, peer: NodeId, query: PushQuery) -> PushReport | None:
-        if self._may_query and peer not in self._peers.silent:
+        if peer not in self._peers.silent:
             limit_s = self._config.timing.limit_s
             with suppress(TransportError):
                 async with self._peers.while_alive(peer, QUERY_TIMEOUT_S, limit_s):
@@ -360,7 +354,7 @@ def _is_premature(arrival: Arrival, failure: Failure, register: Register) -> boo
         return False
 
     draft = Draft(register.refs, register.head)
-    updates, _ = select(arrival.commands, HIGHEST, client=True)
+    updates, _ = select(arrival.commands, client=True)
     for update in sorted(updates, key=lambda update: not update.deletes):
         if draft.refuses(update):
             return False

@@ -6,7 +6,6 @@ from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 
-from node.access.records import RecordRefused
 from node.access.rules import Creation, Credential, Right, Who, client_of
 from node.catalog.repositories import folder_of
 from node.common.batcher import Batcher
@@ -31,11 +30,10 @@ from node.protocol.consensus.batch import Pending, form
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.consensus.proposal import refusal
 from node.protocol.events import Submitted
-from node.protocol.features import Feature
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import ChangeKind, RefUpdate, Request
 from node.protocol.model.ids import RefName, TxnId
-from node.protocol.model.names import RepositoryName, check_name_level
+from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.reasons import Reason
 from node.protocol.model.register import Register
@@ -211,17 +209,6 @@ class Writes:
             raise
         except NodeError as error:
             return self._aborted(txn, error.sentence)
-
-    def recordable(self, object_format: ObjectFormat | None) -> ObjectFormat | None:
-        """Returns the object format to record at creation.
-        Raises ``RecordRefused`` if the cluster level is too low for it."""
-        level = self._storage.journal.levels.current.active
-        refusal = Feature.SHA256.refusal("a SHA-256 repository", level)
-        if not refusal:
-            return object_format
-        if object_format not in (None, ObjectFormat.SHA1):
-            raise RecordRefused(refusal)
-        return None
 
     async def deleted_at(self, name: RepositoryName) -> int:
         """Returns the version of the last deletion known to this node, or 0."""
@@ -538,7 +525,7 @@ class Writes:
                 submitted = self._submitted(write, list_version, began_at)
                 # A resubmission may reuse the ID, so a late reply to an earlier delegation could be
                 # taken for its own.
-                if first and may_delegate(self._storage, name.key, submitted):
+                if first and may_delegate(name.key, submitted):
                     submitted = replace(submitted, may_delegate=True)
                 return await QueuedWrite(replica, write, leave_slot_in_outage).submit(submitted)
             except RepositoryAbsent:
@@ -554,8 +541,6 @@ class Writes:
         txn = write.request.txn
         await self._read_repair.wait_in_service(repository)
         voters = (await self._replicas.get(repository)).voters
-        if write.kind is ChangeKind.CREATE:
-            check_name_level(repository, self._storage.journal.levels.current.active)
         if config.me not in voters.nodes and not self._cluster.nodes.from_list:
             reason = "this node is not a voter of this repository"
             return Outcome(OutcomeKind.ABORTED, txn, reason=reason, sent=False)
@@ -583,7 +568,7 @@ class Writes:
     ) -> Submitted:
         """Starts the deadline.
         A request that waits for a slot has none, because it has not been sent to any voter."""
-        request = with_root(write.request, write.root, self._storage.journal.levels.current.active)
+        request = with_root(write.request, write.root)
         now = self._env.clock.now()
         timing = self._env.config.timing
         timed = Submitted.timed(write.kind, request, timing, now, waited_s=now - began_at)

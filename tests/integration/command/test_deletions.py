@@ -6,8 +6,6 @@ import re
 from contextlib import asynccontextmanager
 
 from node.client.errors import Exit
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
 from node.service import sweeps
 from tests.support.in_process.runtime import OPERATOR, A, stream
@@ -58,18 +56,6 @@ async def test_a_sweep_lists_orphans_and_deletes_them_only_when_asked(tmp_path, 
         assert ART.sha256 in said.err
         assert "deleted 1 large file" in said.out
         assert (await shown(shell))["large_files"] == 0
-
-
-async def test_a_sweep_does_not_promise_to_keep_orphans_while_older_nodes_may_run(
-    tmp_path, capsys, monkeypatch
-):
-    monkeypatch.setattr(Feature.KEPT_ORPHANS, "level", HIGHEST + 1)
-    async with store(tmp_path, capsys) as shell:
-        said = await shell.run(f"repo sweep {APP} --now --keep-orphans --dry-run")
-        assert "an older node may also delete 1 large file" in said.out
-        said = await shell.run(f"repo sweep {APP} --now --keep-orphans --yes", code=Exit.USAGE)
-        assert "upgrade finalize" in said.err
-        assert "permanently deletes" not in said.err
 
 
 async def test_a_sweep_that_will_be_refused_announces_no_deletion(tmp_path, capsys, monkeypatch):

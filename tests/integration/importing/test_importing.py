@@ -15,7 +15,6 @@ from node.client.rest import get
 from node.client.sending import ref_batches
 from node.command.repo.imports import import_
 from node.importing import repository
-from node.importing.selection import select
 from node.importing.source import branch_in
 from tests.support.fakes.canned_server import Server as Answers
 from tests.support.fakes.canned_server import answering
@@ -366,13 +365,9 @@ def test_a_repository_can_be_imported_from_a_static_web_server(node):
         assert import_(address(node), static.url, "team/static", Recorder())["heads"] == 1
 
 
-def test_refs_created_by_other_tools_are_imported_at_cluster_level_2(node):
+def test_refs_created_by_other_tools_are_imported(node):
     path = node.work("tools")
     node.git("update-ref", "refs/bugs/1", "HEAD", cwd=path)
     node.git("update-ref", "refs/keep-around/1", "HEAD", cwd=path)
     assert import_(address(node), str(path), "team/tools", Recorder())["other_refs"] == 1
     assert "refs/bugs/1" in node.refs("team/tools")
-    assert (
-        "upgrade finalize"
-        in select(node.git("ls-remote", str(path)).out, 1, skip_invalid=False).left_out[0]
-    )

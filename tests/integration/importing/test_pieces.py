@@ -7,8 +7,6 @@ import pytest
 from node.client.errors import CommandError
 from node.client.sending import ref_batches
 from node.client.sending.pieces import Sender, refs_of
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import INCOMPLETE_PREFIXES
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.git_server import serve
@@ -82,14 +80,6 @@ def test_an_interrupted_transfer_resumes_without_resending_data(node, monkeypatc
         }
     assert send(node, path, "team/resumed") == refs_of(url, "team/resumed")
     assert 5 * 9000 < sum(sizes) < 6 * 9000
-
-
-def test_an_import_in_pieces_is_refused_if_the_cluster_level_is_too_low(node, monkeypatch):
-    monkeypatch.setattr(Feature.INCOMPLETE_REPOSITORIES, "level", HIGHEST + 1)
-    node.create("team/old")
-    with pytest.raises(CommandError, match=rf"in pieces .*level {HIGHEST + 1}.*upgrade finalize"):
-        send(node, history(node, "old", [9000] * 3), "team/old")
-    assert node.refs("team/old") == {}
 
 
 def test_the_error_for_an_oversized_file_names_the_limit_to_increase(node):

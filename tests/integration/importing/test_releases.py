@@ -3,7 +3,6 @@ that the hosts document."""
 
 import json
 import os
-from dataclasses import replace
 from hashlib import sha256
 from urllib.parse import quote
 
@@ -19,7 +18,6 @@ from tests.support.fakes.canned_server import Server, answering
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.fakes.source_host import Waits, migration
 from tests.support.github import WEB, Api, validate
-from tests.support.in_process.runtime import A
 
 pytestmark = pytest.mark.slow
 
@@ -244,26 +242,6 @@ async def test_the_final_comparison_detects_a_new_release(tmp_path, capsys, monk
         )
         assert await move.run(code=1) == {"web": "differs"}
         assert move.found["web"]["comparison"]["release_files"]["differing"] == ["v1/app"]
-
-
-async def test_at_level_3_releases_arrive_without_origins_and_pruning_adds_them_later(
-    tmp_path, capsys, monkeypatch
-):
-    async with migration(tmp_path, capsys, monkeypatch, "github") as move:
-        hub = GitHub(move, "v1")
-        levels = move.here.cluster[A].journal.levels
-        hub.release(1, "v1", hub.asset(1, "app", b"one"))
-        levels.current = replace(levels.current, active=3)
-        await move.run()
-        assert await move.run("--update") == {"web": "unchanged"}
-        assert "imported" not in (await hub.here())["v1"]
-        assert await hub.files() == {"v1/app": b"one"}
-        await hub.api(
-            "POST", "releases", {"tag_name": "v2", "imported": {"id": "1", "version": "1"}}, 422
-        )
-        levels.current = replace(levels.current, active=4)
-        await move.run("--update --prune")
-        assert (await hub.here())["v1"]["published_at"] == PUBLISHED
 
 
 async def test_only_an_admin_states_an_origin_and_a_wrong_digest_replaces_nothing(

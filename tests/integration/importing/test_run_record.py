@@ -9,7 +9,7 @@ from node.client.sending.pieces import refs_of
 from node.command.repo.imports import import_
 from node.common.import_source import source_digest
 from node.importing.resumption import is_half
-from node.protocol.features import Feature
+from node.importing.run_record import RunRecord
 from tests.support.fakes.command_cluster import Recorder
 from tests.support.in_process.operated import operated
 
@@ -73,7 +73,7 @@ def test_a_repository_that_lacks_only_its_settings_is_not_marked_as_incomplete_a
 
 def test_an_import_that_began_without_a_record_is_finished(node, monkeypatch):
     with monkeypatch.context() as patch:
-        patch.setattr(Feature.UNFINISHED_RUNS, "level", 1000)
+        patch.setattr(RunRecord, "write", lambda _: None)
         interrupt(node, BEFORE_CONTENT)
     assert recorded(node) is None
     with pytest.raises(CommandError, match="unfinished import of another source"):

@@ -12,8 +12,6 @@ from node.maintenance.housekeeping.repack import RepackJob
 from node.ports.errors import PackRefused
 from node.protocol import repack
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.storage.git.process import GitLimits
 from node.storage.git.store import DiskObjects
 from tests.support.in_process import insides
@@ -137,8 +135,3 @@ async def test_a_piece_with_extra_or_missing_objects_is_rejected(
         with pytest.raises(PackRefused, match="git rev-list exited"):
             await store.repacker.check_piece(str(NAME), clean, packs[2:], roots)
         assert not await store.repacker.is_reusable(str(NAME), clean, [clean], roots)
-
-        monkeypatch.setattr(Feature.GC_IN_PIECES, "level", HIGHEST + 1)
-        await mark(cluster)
-        assert await swept(cluster) == names(*main)
-        assert len((await cluster.read(A)).packs) == 1

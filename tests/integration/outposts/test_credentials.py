@@ -1,6 +1,7 @@
 """The home region applies an outpost's push even if the credential has expired.
 A revoked credential causes a conflict (H6)."""
 
+from contextlib import nullcontext
 from datetime import timedelta
 from unittest.mock import patch
 
@@ -13,13 +14,14 @@ from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.rules import Credential, Login
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.outpost_refs import conflict_of
+from node.protocol.unset import UNSET
 from node.service.records import access_edits
 from node.service.records.access_edits import TokenRequest
 from node.service.write.command import Command
+from node.service.write.pusher import ClientPusher
 from tests.support.in_process.outposts import WEB, resolved, world
 from tests.support.in_process.runtime import OPERATOR, A, push_to
 
@@ -67,9 +69,9 @@ async def arrived(w):
 @pytest.mark.parametrize(
     ("stamped", "inline"),
     [
-        pytest.param(True, 100, id="level 3"),
+        pytest.param(True, 100, id="usual"),
         pytest.param(True, 1, id="tokens in parts"),
-        pytest.param(False, 100, id="level 2", marks=[pytest.mark.slow, pytest.mark.long]),
+        pytest.param(False, 100, id="old history", marks=[pytest.mark.slow, pytest.mark.long]),
     ],
 )
 async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
@@ -98,7 +100,9 @@ async def test_the_cleanup_of_an_expired_token_is_not_a_revocation(
             "protected": await token(w, "protected", minutes=1),
         }
         with w.paused():
-            with patch.object(Feature.ACCESS_VERSIONS, "level", 3 if stamped else 99):
+            unrecorded = property(lambda _: UNSET, lambda *_: None)
+            as_of_old = patch.object(ClientPusher, "access_version", unrecorded, create=True)
+            with nullcontext() if stamped else as_of_old:
                 assert bool((await push_branches(w, good | bad)).access_version) == stamped
             for name in ("rotated", "rotated", "leaked"):
                 await token(w, name, "bob", rotate=True)

@@ -1,5 +1,4 @@
-"""The size limit for packs that voters keep in their journal depends on the cluster level (O1).
-These tests run real git."""
+"""Voters keep small packs in their journal (O1). These tests run real git."""
 
 import os
 from pathlib import Path
@@ -8,12 +7,10 @@ from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import (
     INLINE_PACK_BYTES_MAX,
     INLINE_TOTAL_BYTES_MAX,
-    inline_bytes_max,
 )
 from node.protocol.model.ids import ZERO_OID
 from node.service.write.command import Command
-from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import A, B, push_to
+from tests.support.in_process.runtime import A, B, InProcessCluster, push_to
 from tests.support.values.git import (
     LARGE_BYTES,
     MAIN,
@@ -27,20 +24,14 @@ from tests.support.values.git import (
     tree,
     varint,
 )
-from tests.support.waiting import until
 
 
-def test_the_inline_pack_limit_rises_at_cluster_level_3() -> None:
-    assert [inline_bytes_max(level) for level in (1, 2, 3)] == [
-        64 * 1024,
-        64 * 1024,
-        INLINE_PACK_BYTES_MAX,
-    ]
+def test_the_largest_small_pack_fits_in_a_message() -> None:
     assert INLINE_PACK_BYTES_MAX <= INLINE_TOTAL_BYTES_MAX
 
 
-async def test_a_completed_thin_pack_needs_no_files_only_from_level_3(tmp_path: Path) -> None:
-    async with at_level_1(disks=tmp_path) as cluster:
+async def test_a_completed_thin_pack_needs_no_files(tmp_path: Path) -> None:
+    async with InProcessCluster(disks=tmp_path) as cluster:
         await cluster.create()
         tip = None
 
@@ -72,15 +63,8 @@ async def test_a_completed_thin_pack_needs_no_files_only_from_level_3(tmp_path: 
 
         first = blob(os.urandom(MEDIUM_BYTES))
         second = blob(first.content + b"a")
-        third = blob(first.content + b"b")
-        assert await place_of(first) == "files"
-        assert await place_of(second, first) == "files"
-
-        await cluster[A].service.upgrade.finalize(3)
-        levels = [box.journal.levels for box in cluster.boxes.values()]
-        await until(lambda: all(each.current.active == 3 for each in levels), 30, 0.02)
-        assert await place_of(third, first) == "memory"
-        assert await place_of(blob(os.urandom(MEDIUM_BYTES))) == "memory"
+        assert await place_of(first) == "memory"
+        assert await place_of(second, first) == "memory"
         assert await place_of(blob(os.urandom(LARGE_BYTES))) == "files"
         for node in cluster.nodes:
             await cluster.read(node)

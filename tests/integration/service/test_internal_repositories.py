@@ -3,11 +3,7 @@ private."""
 
 import json
 
-import pytest
-
-from node.access.records import RecordRefused, RepositoryRecord, check_level
 from node.access.state import AccessState
-from node.protocol.levels import Levels
 from tests.support.asgi import ask
 from tests.support.github import Api, validate
 from tests.support.in_process.forwarding import forwarding_site
@@ -99,24 +95,6 @@ Repository{name visibility}}}
         await ada("PATCH", "/access", {"acme/wiki": {"internal": True}})
         roles = json.loads((await shell.run("repo access acme/wiki --json")).out)["access"]
         assert {"who": "all", "may": "read", "because": "internal: every account"} in roles
-
-
-async def test_below_level_4_a_repository_cannot_become_internal(tmp_path):
-    with pytest.raises(RecordRefused, match=r"internal .*level 4"):
-        check_level(RepositoryRecord(internal=True), 3)
-    async with site(tmp_path) as here:
-        here.cluster[A].journal.levels.current = Levels(4, 3, 3, 3)
-        await here.edit({"ada": user("ada")})
-        ada = Api(here, token="ada-all")
-        created = await ada(
-            "POST", "/api/v3/user/repos", {"name": "wiki", "visibility": "internal"}, 201
-        )
-        assert created.json["visibility"] == "private"
-        refused = await ada(
-            "PATCH", "/api/v3/repos/ada/wiki", {"name": "notes", "visibility": "internal"}, 422
-        )
-        assert "upgrade finalize" in refused.json["message"]
-        assert await names(ada, "/api/v3/user/repos") == ["ada/wiki"]
 
 
 async def test_a_list_reads_no_internal_repository_for_a_client_that_is_not_an_account(

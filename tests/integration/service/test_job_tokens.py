@@ -7,20 +7,19 @@ import pytest
 
 from node.access.credentials.expiry import warning
 from node.access.protection.protect import refused
-from node.access.records import RecordRefused, encode
+from node.access.records import RecordRefused
 from node.access.rules import Credential, Right, Ruling, identify
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.refs import Ref
 from node.service.records.access_edits import TokenRequest
 from tests.support.asgi import ask
-from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import MAIN, OPERATOR, A, oid, simulated
+from tests.support.in_process.runtime import MAIN, A, oid, simulated
 from tests.support.in_process.ssh_listener import WEB, ssh_site
 from tests.support.in_process.terminal import terminal
 from tests.support.values.access import NOW, access, shows, tokens
 from tests.support.values.lfs import file_of
 from tests.support.values.ssh import need, new_key
-from tests.unit.hooks.hook_cluster import BOB, TARGET, URL, HookCluster
+from tests.unit.hooks.hook_cluster import BOB, HookCluster
 
 
 def job(name="job", *, may=None, rotate=False, **limits):
@@ -79,29 +78,6 @@ def test_a_token_restricted_to_tags_cannot_shadow_a_branch():
         {MAIN: Ref(oid(1))},
     )
     assert list(found.anyway) == ["refs/tags/main"]
-
-
-@simulated
-async def test_everything_stored_at_level_1_is_readable_by_older_nodes(tmp_path):
-    async with at_level_1(access="tokens", hook_targets=(TARGET,)) as cluster:
-        service = cluster[A].service
-        key = {"key": new_key(tmp_path / "key"), "refs": [MAIN]}
-        await service.edits.edit(OPERATOR, {"bob": {"kind": "user"}})
-        for write in (
-            lambda: service.edits.create_token(OPERATOR, job(minutes=1)),
-            lambda: service.edits.create_token(OPERATOR, job(refs=(MAIN,))),
-            lambda: service.edits.edit(OPERATOR, {"bob": {"keys": {"k": key}}}),
-            lambda: service.edits.edit(OPERATOR, {"bob": {"quota_bytes": 0}}),
-            lambda: service.hooks.add(OPERATOR, "ci", URL, ["*"], "slack"),
-        ):
-            with pytest.raises(RecordRefused, match="needs cluster level 2"):
-                await write()
-        await service.edits.create_token(OPERATOR, job())
-        await service.hooks.add(OPERATOR, "ci", URL, ["*"])
-        await service.access.try_refresh()
-        stored = b"".join(map(encode, service.access.state.records.values()))
-        assert b'"job"' in stored
-        assert not any(field in stored for field in (b"refs", b"expires_at", b"quota", b"format"))
 
 
 @pytest.mark.slow

@@ -1,12 +1,10 @@
 """An owner's rules apply to all of its repositories, and only those who could lift them can get
 around them."""
 
-import json
-
 import pytest
 
 from node.access.protection.protect import refused
-from node.access.records import RecordRefused, check_level, decode, encode, tag_of
+from node.access.records import decode, encode, tag_of
 from node.access.rules import Credential, Ruling, identify
 from node.ports.errors import AccessRefused
 from node.protocol.consensus.outcome import OutcomeKind
@@ -184,23 +182,6 @@ def test_an_unreadable_owner_allows_no_push():
     assert list(found.anyway) == [TOPIC]
 
 
-@pytest.mark.parametrize(
-    ("name", "record"),
-    [
-        *(("acme", {"kind": kind, "protect": {"HEAD": {}}}) for kind in ("user", "group")),
-        *(
-            ("acme/web", {"protect": {"HEAD": rule}})
-            for rule in ({"statuses": []}, {"strict": True}, {"bypass": ["admin"]})
-        ),
-    ],
-)
-def test_the_new_fields_need_level_4(name, record):
-    decoded = decode(name, json.dumps(record).encode())
-    check_level(decoded, 4)
-    with pytest.raises(RecordRefused, match="needs cluster level 4"):
-        check_level(decoded, 3)
-
-
 @simulated
 async def test_a_strict_rule_cannot_be_passed_by_deleting_the_branch():
     async with InProcessCluster(access="tokens") as cluster:
@@ -239,12 +220,8 @@ async def test_a_marker_lifts_the_rules_only_while_a_restore_fills_a_repository_
                 )
 
 
-def test_reporters_need_level_5_and_their_default_is_not_stored():
+def test_the_default_reporters_are_not_stored():
     assert (
         encode(decode("acme/web", b'{"protect":{"HEAD":{"reporters":["write"]}}}'))
         == b'{"protect":{"HEAD":{}}}'
     )
-    decoded = decode("acme/web", b'{"protect":{"HEAD":{"reporters":[]}}}')
-    check_level(decoded, 5)
-    with pytest.raises(RecordRefused, match="needs cluster level 5"):
-        check_level(decoded, 4)

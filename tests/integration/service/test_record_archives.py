@@ -9,11 +9,9 @@ import pytest
 from node.access.archive import Archives, blobs_in, blocks_of, content_of
 from node.access.records import ACCESS_REPOSITORY, tag_of
 from node.backup.folder.backup_set import Outline
-from node.membership.upgrade import UpgradeRefused
 from node.outposts.credentials import Credentials
 from node.outposts.ref_history import Admission
 from node.ports.errors import AccessRefused, NodeError, ReadUnavailable, StorageError
-from node.protocol.features import Feature
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import preferred
@@ -174,8 +172,6 @@ async def test_no_record_is_collected_before_it_is_archived(tmp_path, monkeypatc
     async with edited_often(tmp_path, (A,)) as (cluster, first):
         box = cluster[A]
         logged = await access_log(box)
-        with patch.object(Feature.RECORD_ARCHIVES, "level", 99):
-            await archive(cluster)
         with (
             patch.object(ReplicaHost, "read_blobs", return_value={}),
             pytest.raises(StorageError, match="is missing on this node"),
@@ -275,8 +271,6 @@ async def test_what_one_node_can_read_of_a_lost_archive_outlasts_the_acceptance(
         await until(lambda: not cluster[A].runtime.cluster.peers.silent)
         losses = await repair.losses()
         assert {each.sha256 for each in losses} == files.keys()
-        with patch.object(Feature.LOST_ARCHIVES, "level", 99), pytest.raises(UpgradeRefused):
-            await repair.accept(losses[0].sha256, by=OPERATOR)
         for loss in losses:
             accepted = await repair.accept(loss.sha256, by=OPERATOR)
             assert accepted == (loss if loss.records_lost else None)  # or it was rebuilt

@@ -13,7 +13,7 @@ that begin with ``#`` are comments. A message takes 10 ms, a journal write 1 ms,
     leave NODE                    the node drops its copy, if that is allowed (P13)
     handing                       from now on, pushes may be delegated to the owner of the round
                                   (C9)
-    quiet                         from now on, nodes send no keepalives, as below level 5 (C14)
+    quiet                         from now on, nodes send no keepalives (C14)
     thin MBITS                    from now on, each node sends at most that many Mbit/s (C16)
     bulky NODE TXN KB             one push whose ref updates have about that size
     lookup NODE                   ask the node for the outcome of all pushes that were delegated

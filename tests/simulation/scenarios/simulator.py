@@ -64,10 +64,9 @@ class Simulator:
         self.links: Links | None = None
         """If this is not set, bandwidth is unlimited."""
         self.keepalives = True
-        """Whether nodes send keepalives (C14). Real clusters do so from level 5."""
+        """Whether nodes send keepalives (C14)."""
         self.delegations = False
-        """Whether a node may delegate a push to the owner of the round (C9).
-        Real clusters allow this from level 3."""
+        """Whether a node may delegate a push to the owner of the round (C9)."""
         self.forgers = False
         """True if the test forges messages.
         An invalid certificate is then refused, and does not fail the test."""

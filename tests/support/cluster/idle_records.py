@@ -2,8 +2,7 @@
 node.
 
 Every repository gets a description of its own and a grant. The records depend only on their
-numbers, so they match on all nodes, and they use no field that level 3 lacks. ``role_of`` says what
-they grant.
+numbers, so they match on all nodes. ``role_of`` says what they grant.
 """
 
 import json

@@ -25,7 +25,7 @@ VOTERS = VoterSet.of([NodeId("node-1")])
 WHO = b"A <a@example.org> 1700000000 +0000"
 
 MEDIUM_BYTES = TINY_PACK_BYTES_MAX + 36_000
-"""The size of an incompressible file that fits in a ``Prepare`` at cluster level 3 and above."""
+"""The size of an incompressible file that fits in a ``Prepare``."""
 LARGE_BYTES = INLINE_PACK_BYTES_MAX + 10_000
 """The size of an incompressible file that does not fit in a ``Prepare``."""
 

@@ -14,7 +14,7 @@ from node.access.credentials.new_tokens import PURGED_MAX, with_tokens
 from node.access.credentials.tokens import sha256_of
 from node.access.edit import edited, needs_cluster_admin, storable
 from node.access.entries import PART_PREFIX, Entries, entry_tag
-from node.access.records import RecordRefused, as_json, check_level, parts_of, tag_of
+from node.access.records import RecordRefused, as_json, parts_of, tag_of
 from node.access.rules import Right, Ruling, decide
 from node.access.terms import Term
 from node.catalog.dropped_parts import dropped_by, next_removal
@@ -31,13 +31,13 @@ RECORDS = {
 SECRETS = ("one", "two", "three")
 
 
-def written(world, changed, level=4):
-    tags = storable(changed, level, lambda: next(IDS), world.record)
+def written(world, changed):
+    tags = storable(changed, lambda: next(IDS), world.record)
     return world.updated(tags | dropped_by(world, tags))
 
 
-def after(world, change, level=4):
-    return written(world, edited(world, change), level)
+def after(world, change):
+    return written(world, edited(world, change))
 
 
 def crowd(size):
@@ -102,24 +102,22 @@ def observed(world):
 @settings(max_examples=30, deadline=None)
 @given(st.lists(PATCH, min_size=3, max_size=10))
 def test_parts_behave_like_the_entries_in_a_record(changes):
-    def attempt(world, change, level):
-        try:
-            changed = edited(world, change)
-        except RecordRefused:
-            return world, "refused"
-        return written(world, changed, level), (changed.keys(), needs_cluster_admin(world, changed))
+    def attempt(world, change, inline_max):
+        with patch.object(parts, "INLINE_MAX", inline_max):
+            try:
+                changed = edited(world, change)
+            except RecordRefused:
+                return world, "refused"
+            return written(world, changed), (changed.keys(), needs_cluster_admin(world, changed))
 
     plain = split = access(RECORDS)
-    with patch.object(parts, "INLINE_MAX", 0):
-        for change in (
-            part
-            for each in changes
-            for part in (each, *({name: wish} for name, wish in each.items()))
-        ):
-            plain, expected = attempt(plain, change, 3)
-            split, result = attempt(split, change, 4)
-            assert result == expected
-            assert observed(split) == observed(plain)
+    for change in (
+        part for each in changes for part in (each, *({name: wish} for name, wish in each.items()))
+    ):
+        plain, expected = attempt(plain, change, 1000)
+        split, result = attempt(split, change, 0)
+        assert result == expected
+        assert observed(split) == observed(plain)
     while tags := next_removal(split):
         split = split.updated(tags)
     assert observed(split) == observed(plain)
@@ -139,7 +137,7 @@ def test_an_edit_and_a_decision_touch_the_same_tags_at_any_size():
         with patch.object(
             type(world.blobs), "get", autospec=True, side_effect=type(world.blobs).get
         ) as reads:
-            tags = storable(edited(world, change), 4, None)
+            tags = storable(edited(world, change), None)
             assert decide(world, shows("p9"), NOW, Right.WRITE, "acme/web").answer is Ruling.ALLOWED
             assert (
                 decide(world, shows("ada-all"), NOW, Right.READ, "acme/web").answer is Ruling.HIDDEN
@@ -150,13 +148,12 @@ def test_an_edit_and_a_decision_touch_the_same_tags_at_any_size():
     assert cost(150)[1] == 5
 
 
-def test_a_long_record_of_an_earlier_release_is_split_by_its_next_edit_at_level_4_only():
+def test_a_long_record_of_an_earlier_release_is_split_by_its_next_edit():
     members = {f"p{number}": "read" for number in range(1500)}
     world = access(RECORDS | {"acme": {"kind": "group", "members": members}})
-    for level, kind in ((3, dict), (4, Entries)):
-        found = after(world, {"acme": {"members": {"ada": "admin"}}}, level).members("acme")
-        assert isinstance(found, kind)
-        assert parts.page(found, "", 2000) == sorted((members | {"ada": "admin"}).items())
+    found = after(world, {"acme": {"members": {"ada": "admin"}}}).members("acme")
+    assert isinstance(found, Entries)
+    assert parts.page(found, "", 2000) == sorted((members | {"ada": "admin"}).items())
 
 
 def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_record():
@@ -165,7 +162,7 @@ def test_a_revocation_in_a_long_record_of_an_earlier_release_writes_only_that_re
         | {"acme": {"kind": "group", "members": {f"p{number}": "read" for number in range(1500)}}}
     )
     changed = edited(world, {"acme": {"members": {"p7": None}}})
-    assert [*storable(changed, 4, lambda: next(IDS), world.record)] == [tag_of("acme")]
+    assert [*storable(changed, lambda: next(IDS), world.record)] == [tag_of("acme")]
 
 
 def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
@@ -180,21 +177,6 @@ def test_a_long_series_of_edits_in_memory_rarely_sorts_all_terms():
         for step in range(100):
             index = index.changed({f"{step}-{number}": True for number in range(1100)})
     assert sum(sorted_terms) < 100 * 100 * 1100 / 2 / 3
-
-
-@pytest.mark.parametrize(
-    "change",
-    [
-        {"ada": {"tokens": {str(n): {"sha256": f"{n:064x}"} for n in range(98)}}},
-        {"ada": {"tokens": {"long": {"sha256": "0" * 64, "by": "x" * 50_000}}}},
-        {"acme/web": {"about": "x" * 161}},
-    ],
-)
-def test_what_an_earlier_release_cannot_store_needs_level_4(change):
-    (record,) = edited(access(RECORDS), change).values()
-    check_level(record, 4)
-    with pytest.raises(RecordRefused, match=r"level 4.*upgrade finalize"):
-        check_level(record, 3)
 
 
 def test_a_full_group_names_a_way_out_and_can_still_change():
@@ -233,9 +215,7 @@ def test_a_new_token_removes_a_bounded_number_of_expired_ones():
     }
     world = after(access(RECORDS), {"acme/web": {"tokens": tokens}})
     for new, left in (("new", 121 - PURGED_MAX), ("newer", 62)):
-        changed, refused = with_tokens(
-            world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW, 4
-        )
+        changed, refused = with_tokens(world, "acme/web", [{new: {"sha256": sha256_of(new)}}], NOW)
         world = written(world, changed)
         assert len(world.named("acme/web").tokens) == left
         assert refused == {}

@@ -5,13 +5,9 @@ from itertools import product
 
 import pytest
 
-from node.access.credentials.ssh_keys import Key
-from node.access.credentials.tokens import Token
 from node.access.protection.ref_patterns import check_pattern, lookup, overlap
-from node.access.records import Protection, RecordRefused, RepositoryRecord, User, check_level
 from node.protocol.model.names import NameRefused
 from tests.support.protection import told
-from tests.support.values.ssh import new_key
 
 HEADS = "refs/heads/"
 
@@ -85,23 +81,6 @@ def test_a_pattern_with_many_wildcards_does_not_backtrack(pattern: str, branch: 
 def test_a_malformed_pattern_is_refused_with_the_reason(pattern: str, reason: str) -> None:
     with pytest.raises(NameRefused, match=reason):
         check_pattern(pattern)
-
-
-@pytest.mark.parametrize("pattern", ["refs/heads/*-stable", "refs/heads/hotfix/**"])
-def test_complex_wildcard_patterns_require_cluster_level_3(pattern, tmp_path) -> None:
-    check_level(
-        RepositoryRecord(protect={"refs/heads/hotfix/*": Protection(), "HEAD": Protection()}), 2
-    )
-    for record in (
-        RepositoryRecord(protect={pattern: Protection()}),
-        RepositoryRecord(
-            keys={"ci": Key(key=new_key(tmp_path / "key"), may="write", refs=(pattern,))}
-        ),
-        User(tokens={"ci": Token(sha256="0" * 64, may="write", refs=(pattern,))}),
-    ):
-        check_level(record, 3)
-        with pytest.raises(RecordRefused, match="needs cluster level 3"):
-            check_level(record, 2)
 
 
 def test_a_branch_rule_applies_to_shadowing_refs_but_not_to_unrelated_refs() -> None:

@@ -11,7 +11,6 @@ from node.crypto.keys import KeyRefused
 from node.protocol.levels import UNAWARE
 from node.protocol.model.names import RepositoryName
 from node.service.cluster.nodes import NodeUpdate, PlacementUpdate
-from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import MAIN, A, B, C, InProcessCluster, oid, simulated
 
 D = "node-4"
@@ -97,16 +96,10 @@ async def test_bad_input_changes_nothing():
         assert cluster[A].data.nodes is None
 
 
-@pytest.mark.parametrize(
-    ("start", "reason"),
-    [(at_level_1, "finalize"), (lambda: InProcessCluster(quorum="2"), "numeric quorum")],
-)
 @simulated
-async def test_placement_changes_are_refused_at_cluster_level_1_or_with_a_fixed_quorum_size(
-    start, reason
-):
-    async with start() as cluster:
-        with pytest.raises(NodeChangeRefused, match=reason):
+async def test_placement_changes_are_refused_with_a_fixed_quorum_size():
+    async with InProcessCluster(quorum="2") as cluster:
+        with pytest.raises(NodeChangeRefused, match="numeric quorum"):
             await cluster[A].service.nodes.set_placement(BY, PlacementUpdate(replicas=3))
 
 

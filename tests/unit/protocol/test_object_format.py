@@ -4,8 +4,6 @@ import msgspec
 import pytest
 
 from api.git.advertise import upload_pack_v0
-from node.access.records import RecordRefused
-from node.access.rules import Credential
 from node.protocol.consensus.batch import Pending, form
 from node.protocol.events import Submitted
 from node.protocol.messages import HistoryEntry, SnapshotPage
@@ -14,9 +12,7 @@ from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.register import Register
 from node.protocol.recovery.snapshot import Snapshot, proved
-from node.service.write.command import Command
-from tests.support.in_process.levels import at_level_1
-from tests.support.in_process.runtime import NAME, A, push_to, simulated
+from tests.support.in_process.runtime import A
 from tests.support.values.journal import MEMBERS, REPO
 
 SHA1, SHA256 = ObjectFormat
@@ -110,18 +106,3 @@ def test_a_snapshot_omits_the_object_format_for_sha1(object_format):
     assert (b"format" in encoded) == (object_format is SHA256)
     page = msgspec.json.decode(encoded, type=SnapshotPage)
     assert proved(REPO, [page], lambda *_: None, [register.position]).register == register
-
-
-@simulated
-async def test_a_sha256_repository_needs_cluster_level_3():
-    async with at_level_1() as cluster:
-        service = cluster[A].service
-        advice = "needs cluster level 3"
-        with pytest.raises(RecordRefused, match=advice):
-            await service.names.create(
-                NAME, by=Credential(), head=None, key=None, object_format=SHA256
-            )
-        await service.names.create(NAME, by=Credential(), head=None, key=None, object_format=SHA1)
-        outcome = await push_to(service, NAME, [Command("refs/heads/main", ZERO_OID, "1" * 64)])
-        assert advice in outcome.reason
-        assert (await cluster.read(A)).takes_any_format

@@ -10,7 +10,6 @@ from node.protocol.messages import Delegate, Prepare
 from node.protocol.model.ids import RefName
 from node.protocol.timing import Timing
 from node.replica.transactions.recorder import first_try
-from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import NAME, A, B, C, InProcessCluster, simulated
 from tests.support.metrics import Figures
 from tests.support.waiting import until
@@ -151,10 +150,3 @@ def test_the_wait_before_recalling_a_push_scales_with_the_deadline(deadline_s, r
     assert InProcessCluster(prepare_timeout_s=deadline_s).config(
         A
     ).timing.recall_s == pytest.approx(recall_s)
-
-
-@simulated
-async def test_nothing_is_delegated_below_level_3():
-    async with at_level_1(upgraded=False) as cluster:
-        assert {outcome.kind for _, outcome in await crowd(cluster)} == {OutcomeKind.COMMITTED}
-        assert not delegated(cluster)

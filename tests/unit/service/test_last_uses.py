@@ -18,9 +18,7 @@ from tests.support.in_process.last_uses import (
     shown,
     use,
 )
-from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import OPERATOR, A, B, C, simulated
-from tests.support.values.access import user
 
 
 @simulated
@@ -109,16 +107,6 @@ async def test_only_revoked_credentials_are_forgotten():
         assert cluster[B].uses.rows.keys() == {
             Credential.of(secret).sha256 for secret in ("ada-read", "ada-all")
         }
-
-
-@simulated
-async def test_below_level_4_no_peer_is_asked():
-    async with at_level_1(access="tokens") as cluster:
-        await cluster[A].service.edits.edit(OPERATOR, {"ada": user("ada")})
-        await use(cluster, A)
-        assert await shown(cluster) == LastUse(day(0), day(0))
-        assert await shown(cluster, "write") == LastUse()
-        assert not cluster.network.sent[B, "UseQuery"]
 
 
 def test_a_day_in_the_future_is_ignored_and_proves_nothing():

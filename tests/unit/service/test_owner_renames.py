@@ -9,7 +9,7 @@ import pytest
 from node.access import parts
 from node.access.protection.protect import refused
 from node.access.reach import Reach
-from node.access.records import RecordRefused, Removed, check_level
+from node.access.records import RecordRefused, Removed
 from node.access.rules import Credential, Right, decide, identify, right_of
 from node.catalog import owner_edits
 from node.catalog.repository_edits import NameTaken
@@ -208,8 +208,6 @@ async def test_no_name_changes_hands_through_a_rename():
         ):
             with pytest.raises(RecordRefused, match=r"renamed to corp|used before"):
                 await attempt()
-    with pytest.raises(RecordRefused, match="needs cluster level 4"):
-        check_level(Removed(renamed_to="corp"), 3)
 
 
 @simulated

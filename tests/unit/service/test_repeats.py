@@ -11,7 +11,6 @@ from node.access.rules import Credential
 from node.catalog.repositories import Resolved
 from node.ports.errors import Busy, PreReceiveFailed
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import Levels
 from node.protocol.messages import Abort, Commit, Prepare, PushQuery, Vote
 from node.replica import advertisements
 from node.service.read.reads import Consistency
@@ -46,11 +45,6 @@ ADVANCE = Command(MAIN, oid(1), oid(2))
 
 class Cluster(InProcessCluster):
     """Holds a repository whose main branch is at object 1, at version 2."""
-
-    def __init__(self, level=4):
-        super().__init__()
-        for box in self.boxes.values():
-            box.journal.levels.current = Levels(level)
 
     async def __aenter__(self):
         await super().__aenter__()
@@ -178,10 +172,10 @@ async def test_a_ref_that_was_moved_back_is_written_again_only_if_it_was_adverti
             assert TOPIC not in (await cluster.read(C)).refs
 
 
-@pytest.mark.parametrize("case", ["level 3", "not git", "long ago"])
+@pytest.mark.parametrize("case", ["not git", "long ago"])
 @simulated
 async def test_a_deliberate_identical_push_is_written_again(case, monkeypatch):
-    async with Cluster(3 if case == "level 3" else 4) as cluster:
+    async with Cluster() as cluster:
         await cluster.send(A, CREATE)
         await cluster.send(A, DELETE)
         if case == "long ago":

@@ -12,7 +12,6 @@ from node.ports.errors import DiskFull, FileRefused
 from node.protocol.consensus.outcome import OutcomeKind
 from node.protocol.messages import DownloadFile, StageFile, StoreFiles
 from node.service.lfs.small_uploads import GROUP_BYTES_MAX, SMALL_BYTES_MAX
-from tests.support.in_process.levels import at_level_1
 from tests.support.in_process.runtime import A, B, C, one_repository, simulated, stream
 from tests.support.values.lfs import download, file_of, upload
 
@@ -116,16 +115,6 @@ async def test_a_message_carries_a_limited_number_of_bytes() -> None:
         await asyncio.gather(*(upload(cluster, A, each) for each in contents))
         groups = [each.files for each in messages if isinstance(each, StoreFiles)]
         assert max(sum(len(each.content) for each in files) for files in groups) == GROUP_BYTES_MAX
-
-
-@simulated
-async def test_below_level_8_peers_download_small_files() -> None:
-    async with at_level_1() as cluster:
-        await cluster.create()
-        messages = recorded(cluster)
-        outcomes = await asyncio.gather(*(upload(cluster, A, each) for each in FILES))
-        assert {each.confirmed for each in outcomes} == {3}
-        assert not any(isinstance(each, StoreFiles) for each in messages)
 
 
 @pytest.mark.parametrize("size_bytes", [100, SMALL_BYTES_MAX + 1])

@@ -2,7 +2,6 @@
 
 import gc
 import weakref
-from unittest.mock import patch
 
 import pytest
 
@@ -11,7 +10,6 @@ from node.access.entries import PART_PREFIX
 from node.access.records import tokens_of
 from node.access.rules import Credential
 from node.catalog.repository_edits import DAY_MS
-from node.protocol.features import Feature
 from node.service.records.access_edits import TokenRequest
 from tests.support.in_process.accounts import WEB
 from tests.support.in_process.names import Client, committed
@@ -41,8 +39,6 @@ async def test_a_job_token_is_removed_a_week_after_it_has_expired(monkeypatch, i
 
         assert await remaining(cluster, 400, 0, 0) == list(lifetimes)
         assert await remaining(cluster, 6, 6, 6) == list(lifetimes)
-        with patch.object(Feature.TOKEN_REMOVAL, "level", 99):
-            assert await remaining(cluster, 8, 8, 8) == list(lifetimes)
         assert await remaining(cluster, 8, 8, 8) == ["daily", "long-job"]
         tags = [tag for tag in cluster[A].service.access.refs if tag.startswith(PART_PREFIX)]
         assert len(tags) == (2 if in_part else 0)

@@ -19,8 +19,6 @@ from node.client.rest import Connection, NodeAnswer, NodeSilent, authorization, 
 from node.client.uploads import SILENCE_S
 from node.client.writes import settled, write
 from node.importing.hosts.releases.model import File, Release, Text, fingerprint
-from node.protocol.features import Feature
-from node.protocol.levels import LOWEST
 
 PAGE = 20
 """A page must fit into an answer, even with long notes."""
@@ -71,11 +69,8 @@ class ClusterReleases:
         path = path_of(repository_name(name))
         limits = get(url, path).require(name, Repository).get("limits", {})
         self._url = url
-        self._name = name
         self._path = f"/api/v3{path}/releases"
-        self.level = limits.get("level", LOWEST)
         self.file_bytes_max = limits.get("lfs_file_bytes_max", FILE_BYTES_MAX)
-        self.keeps_origins = Feature.IMPORTED_RELEASES.allowed_at(self.level)
         self.writes = 0
         self._prepare: Callable[[], object] | None = None
 
@@ -87,7 +82,7 @@ class ClusterReleases:
 
     def read(self) -> list[Stored]:
         found = dict[int, Stored]()
-        query = f"per_page={PAGE}" if Feature.METADATA.allowed_at(self.level) else ""
+        query = f"per_page={PAGE}"
         while query:
             answer = get(self._url, f"{self._path}?{query}", SILENCE_S)
             page = msgspec.convert(
@@ -109,11 +104,8 @@ class ClusterReleases:
         body = msgspec.to_builtins(release.text) | {
             "target_commitish": release.target,
             "make_latest": make_latest,
+            "imported": _imported(release.id, release) | {"published_ms": release.published_ms},
         }
-        if self.keeps_origins:
-            body["imported"] = _imported(release.id, release) | {
-                "published_ms": release.published_ms
-            }
         saved = self._change("PATCH", f"/{old.id}", body) if old else self._change("POST", "", body)
         return msgspec.convert(saved, Stored)
 
@@ -126,9 +118,8 @@ class ClusterReleases:
             "label": file.label,
             "digest": f"sha256:{sha256}",
             "replaces": old.id if old else "",
+            "imported": json.dumps(_imported(fingerprint(file.url), file)),
         }
-        if self.keeps_origins:
-            query["imported"] = json.dumps(_imported(fingerprint(file.url), file))
         kind = (
             file.content_type
             if file.content_type.isascii() and file.content_type.isprintable()

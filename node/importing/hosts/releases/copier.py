@@ -6,9 +6,6 @@ only ``--prune`` overwrites what was made or edited here, and deletes imported r
 that the source lacks. It deletes none that were made here, because unlike a ref they cannot be
 restored. Deletions come last, and only after a run without errors. Each write is complete by
 itself, so a rerun continues an interrupted run.
-
-Below cluster level 4 no origin is recorded. Every release then counts as made here, and has the
-date and author of its import.
 """
 
 from collections.abc import Callable, Hashable, Iterator, Sequence
@@ -18,7 +15,6 @@ from typing import Any
 
 from node.client.errors import CommandError, Exit
 from node.client.progress import Progress, Reporter
-from node.client.sending.pieces import refs_of
 from node.client.uploads import PROGRESS_S
 from node.common.text.wording import counted, some
 from node.importing.hosts.api import SourceApi
@@ -33,7 +29,6 @@ from node.importing.report import announce_losses
 from node.importing.repository import Job
 from node.importing.settings import unarchived
 from node.importing.workspace import workspace
-from node.protocol.features import Feature
 
 ERRORS_MAX = 10
 """After this many errors, the rest of the repository's releases would probably fail too."""
@@ -109,8 +104,6 @@ class Copier:
                 "because an empty repository can have none"
             )
             move.left_behind["releases"] = len(releases.all)
-        elif releases.all and not Feature.METADATA.allowed_at(self._cluster.level):
-            move.fail(Feature.METADATA.refusal("a release", self._cluster.level))
         elif releases.listed:
             self._is_listed = True
             with self._cluster.writing(
@@ -199,10 +192,6 @@ class Copier:
             announce_losses(list(self._overwritten(pairs)), self._reporter)
         own = {each.id for each in extra if not each.imported}
         keeps_latest = bool(own) and not self._job.prune and self._cluster.latest_id() in own
-        if pairs and not self._cluster.keeps_origins:
-            self._move.notes.append(
-                Feature.IMPORTED_RELEASES.refusal("keeping dates and authors", self._cluster.level)
-            )
         with workspace(
             f"{self._move.source} releases", self._move.name.lower(), lasting=self._job.update
         ) as folder:
@@ -256,21 +245,9 @@ class Copier:
             self._kept.append(text.tag_name)
             return old if origin else None
         if old and old.text == text:
-            is_current = (
-                origin.version == release.version
-                if origin
-                else not (self._job.prune and cluster.keeps_origins)
-            )
+            is_current = origin.version == release.version if origin else not self._job.prune
             if is_current:
                 return old
-        if not (
-            cluster.keeps_origins
-            or text.draft
-            or f"refs/tags/{text.tag_name}" in refs_of(self._url, self._move.name)
-        ):
-            raise CommandError(
-                Feature.IMPORTED_RELEASES.refusal("a release without a tag", cluster.level)
-            )
         was_latest = (
             origin.version.endswith(":latest") if old and origin and not old.draft else None
         )

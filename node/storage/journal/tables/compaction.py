@@ -9,9 +9,7 @@ from contextlib import closing
 from typing import NamedTuple
 
 from node.ports.errors import StorageError
-from node.protocol.features import Feature
 from node.protocol.model.ids import RepoId
-from node.storage.journal.levels import FORMATS, active_level, format_of
 from node.storage.journal.tables import blocks, versions
 from node.storage.journal.tables.blocks import Block
 from node.storage.journal.tables.rows import HistoryRow, read_row
@@ -99,19 +97,11 @@ def _due(db: sqlite3.Connection, repository: RepoId, before_ms: int) -> list[His
 
 
 def _settled(db: sqlite3.Connection, repository: RepoId) -> int:
-    """Returns the highest synced version before the newest one, as the limit for compression.
-    Earlier releases cannot backfill beside a block (K10), so at their levels a gap gives 0."""
+    """Returns the highest synced version before the newest one, as the limit for compression."""
     row, _ = read_row(db, repository)
-    if row is None or (row.skipped and not _may_compress_beside_gaps(db)):
+    if row is None:
         return 0
     return min(row.synced, row.version - 1)
-
-
-def _may_compress_beside_gaps(db: sqlite3.Connection) -> bool:
-    feature = Feature.COMPRESSED_BACKFILL
-    prepared = FORMATS.get(format_of(db))
-    is_prepared = prepared is not None and feature.allowed_at(prepared.level)
-    return is_prepared and feature.allowed_at(active_level(db))
 
 
 _CANDIDATES = """

@@ -1,5 +1,4 @@
-"""The table of repositories not yet restored since this node rejoined (P6). Journals below level 2
-have no such table.
+"""The table of repositories not yet restored since this node rejoined (P6).
 
 Initially the table has a row for every listed repository, so only the row count is kept in memory.
 """

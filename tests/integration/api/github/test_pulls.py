@@ -4,8 +4,6 @@ import asyncio
 
 import pytest
 
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.metadata_refs import OPEN_PULLS_PREFIX, PULLS_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.pulls import edits
@@ -286,7 +284,7 @@ async def test_a_deleted_text_is_unreachable_and_only_its_author_or_an_admin_rem
         await t.merge(number)
 
 
-async def test_input_beyond_a_limit_or_a_level_is_refused_and_writes_nothing(tmp_path, monkeypatch):
+async def test_input_beyond_a_limit_is_refused_and_writes_nothing(tmp_path, monkeypatch):
     async with team(tmp_path) as t:
         number = await t.propose("topic")
         await t.branch("second", "topic")
@@ -312,10 +310,6 @@ async def test_input_beyond_a_limit_or_a_level_is_refused_and_writes_nothing(tmp
         ):
             await t.carol("POST", path, body, 422)
         await t.rita("GET", f"pulls/{'9' * 30}", status=404)
-        with monkeypatch.context() as earlier:
-            earlier.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
-            refused = await t.bob("POST", "pulls", new, 409)
-        assert "upgrade finalize" in refused.json["message"]
         assert (await register_of(t)).position == before
         await t.review(number, body="")
 

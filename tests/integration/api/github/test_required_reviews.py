@@ -8,9 +8,8 @@ import json
 import pytest
 
 from node.access.protection.protect import refused
-from node.access.records import Protection, RecordRefused, check_level, decode
+from node.access.records import Protection, RecordRefused, decode
 from node.access.rules import identify
-from node.protocol.features import Feature
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.refs import Ref
@@ -159,15 +158,13 @@ def test_a_branch_begins_only_at_a_default_branch_with_as_much_review(owners, ow
     assert (not found.anyway) == is_accepted
 
 
-def test_approvals_need_branches_and_level_8():
+def test_approvals_need_branches():
     def record(pattern):
         return decode(WEB, json.dumps({"protect": {pattern: {"approvals": 0}}}).encode())
 
     for pattern in ("refs/notes/*", "refs/tags/v*"):
         with pytest.raises(RecordRefused, match="move only branches"):
             record(pattern)
-    with pytest.raises(RecordRefused, match="upgrade finalize"):
-        check_level(record("HEAD"), 7)
 
 
 async def test_stock_git_imports_and_restores_obey_the_rule(tmp_path, capsys):
@@ -397,8 +394,3 @@ async def test_an_edit_changes_the_approvals_only_if_it_names_them(tmp_path, cap
         assert rule == (None, ("write",), ())
         assert "stop requiring pull requests for main" in said
         assert here.service.access.state.named(WEB).protect[MAIN].statuses == ("ci",)
-
-        monkeypatch.setattr(Feature.PULL_REQUESTS, "level", 1000)
-        for token in (shell.token, "ada-all"):
-            said = await shell.run(f"{protect} main --approvals 1", token=token, code=2)
-            assert "upgrade finalize" in said.err

@@ -4,7 +4,6 @@ models."""
 import asyncio
 import json
 from itertools import count
-from unittest.mock import patch
 from urllib.parse import parse_qs
 
 import msgspec
@@ -14,11 +13,10 @@ from starlette.routing import compile_path
 
 from api.github.settings.routes import ROUTES
 from node.access.hooks.hooks import Hook
-from node.access.records import RecordRefused, check_level, decode, encode
+from node.access.records import decode, encode
 from node.access.rules import Credential
 from node.crypto.hook_keys import new_hook_key
 from node.ports.errors import AccessRefused
-from node.protocol.features import Feature
 from tests.support.fakes.hooks import KEY
 from tests.support.github import WEB, Api, file, validate
 from tests.support.in_process.runtime import A
@@ -288,9 +286,6 @@ async def check_hooks(here, ada, root):
     edited = await ada.shows("Hook", "PATCH", path, edit)
     assert edited["events"] == ["push", "issues"]
     await ada.refuses("PATCH", path, {"add_events": ["status"]}, "does not send 'status'")
-    with patch.object(Feature.UNUSED_EVENTS, "level", 99):
-        edited = await ada.shows("Hook", "PATCH", path, {"events": body["events"]})
-    assert edited["events"] == ["push"], "the previous release could not read the others"
     await ada.refuses("POST", "hooks", body, "already exists")
     await ada("POST", f"{path}/pings", status=204)
     assert (await event("first sécret", form=True)).hook_id == made["id"]
@@ -609,36 +604,6 @@ async def test_an_open_cluster_refuses_settings_that_need_access_control(tmp_pat
         await api.refuses("POST", "keys", {"key": public_line()}, "access control")
         answer = await api("PATCH", REPOSITORY, FROM_TERRAFORM, accept=TERRAFORM)
         assert answer.json["name"] == "web"
-
-
-@pytest.mark.parametrize(
-    ("name", "fields"),
-    [
-        ("acme-web", {"kind": "group", "team": {"organization": "acme", "name": "Web"}}),
-        (WEB, {"topics": ["shop"]}),
-        (WEB, {"keys": {"a-b": {"key": "ssh-ed25519 AAAA", "title": "a b"}}}),
-        *(
-            (
-                "hook:ci",
-                {
-                    "kind": "hook",
-                    "url": URL,
-                    "repos": [WEB],
-                    "by": "ada",
-                    "since": 0,
-                    "format": "github",
-                    **field,
-                },
-            )
-            for field in ({"secret": "box"}, {"content_type": "form"}, {"active": False})
-        ),
-    ],
-)
-def test_the_new_record_fields_require_cluster_level_3(name, fields):
-    record = decode(name, json.dumps(fields).encode())
-    check_level(record, 3)
-    with pytest.raises(RecordRefused, match="needs cluster level 3"):
-        check_level(record, 2)
 
 
 def test_optional_fields_with_default_values_are_omitted_from_records():

@@ -9,7 +9,6 @@ import pytest
 from node.ports.errors import AccessRefused
 from node.ports.objects import EMPTY_PACK
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.levels import Levels
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.metadata_refs import (
@@ -157,14 +156,7 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
             "a write with an unknown outcome is not repeated"
         )
 
-        levels = here.cluster[A].journal.levels
-        levels.current = Levels(4, 3, 3, 3)
         assert await push(Command(TREE_LEVEL_REF, ZERO_OID, tip)) is OutcomeKind.REJECTED
-        levels.current = Levels(3, 2, 2, 2)
-        assert (
-            "cluster level 3"
-            in (await api("POST", f"statuses/{tip}", {"state": "success"}, 409)).json["message"]
-        )
 
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):

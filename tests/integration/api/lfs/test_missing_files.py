@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from node.access.records import LOST_FILES_MAX, RecordRefused, RepositoryRecord, check_level
+from node.access.records import LOST_FILES_MAX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.service.lfs.missing import MissingFiles, _missing
@@ -174,12 +174,3 @@ def test_marking_many_files_as_lost_stores_a_single_entry() -> None:
     assert len(acceptance) == 1
     assert _missing(register, names[1:], acceptance, True).files == ()
     assert names[0] in _missing(register, names, acceptance, True).files
-
-
-@pytest.mark.parametrize(
-    "record", [RepositoryRecord(archive_lfs=True), RepositoryRecord(lost_files=("0" * 16,))]
-)
-def test_the_large_file_settings_require_cluster_level_3(record: RepositoryRecord) -> None:
-    check_level(record, 3)
-    with pytest.raises(RecordRefused, match="needs cluster level 3"):
-        check_level(record, 2)

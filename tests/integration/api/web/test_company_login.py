@@ -3,7 +3,6 @@ client's secret."""
 
 import re
 import tomllib
-from dataclasses import replace
 from html import unescape
 from pathlib import Path
 
@@ -251,12 +250,6 @@ async def test_a_pasted_jwt_is_accepted_until_it_expires(tmp_path: Path) -> None
         assert (await browser.send("/git/-/account", {**form, "token": jwt})).status == 201
         it.here.cluster[A].clock.ahead_ms = 700_000
         assert await browser.account() == ""
-        levels = it.here.cluster[A].journal.levels
-        levels.current = replace(levels.current, active=2)
-        assert "needs cluster level 3" in words(
-            await browser.send("/git/-/sign-in", {"token": jwt})
-        )
-        assert "needs cluster level 3" in words(await browser.send("/git/-/sign-in/corp"))
 
 
 def test_issuer_options_are_validated() -> None:

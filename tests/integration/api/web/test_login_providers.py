@@ -3,7 +3,6 @@ Connect Core describes."""
 
 import re
 from base64 import b64encode
-from dataclasses import replace
 from urllib.parse import parse_qsl, urlsplit
 from uuid import UUID
 
@@ -128,13 +127,6 @@ async def test_one_entra_link_admits_all_applications_of_a_person_and_none_of_an
         browser = it.browser()
         await browser.sign_in(**entra("for-web"))
         assert "Confirmed" in words(await browser.sign_in(CONFIRM, **entra("for-web")))
-        levels = it.here.cluster[A].journal.levels
-        levels.current = replace(levels.current, active=3)
-        assert (
-            await browser_account(it, **entra("old", OTHER_OID, preferred_username="dave"))
-            == "dave"
-        )
-        assert await links_of(it, "dave") == {"corp": "old"}
 
 
 async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(tmp_path, capsys):
@@ -190,14 +182,6 @@ async def test_every_advised_command_works_as_printed_and_keeps_the_other_links(
         ] * 5
         await admin.run("user unlink bob corp")
         assert await links_of(it, "bob") == {}
-
-        levels = it.here.cluster[A].journal.levels
-        levels.current = replace(levels.current, active=3)
-        await admin.run("user link bob corp first --add")
-        assert (
-            "needs cluster level 4"
-            in (await admin.run("user link bob corp second --add", code=2)).err
-        )
 
 
 async def test_the_admin_page_adds_and_removes_one_link_at_a_time(tmp_path):
@@ -423,17 +407,10 @@ async def test_a_restarted_node_requires_auth_time_until_the_client_is_replaced(
         assert "Confirmed" in await confirm_without_auth_time(it, A)
 
 
-async def test_that_an_issuer_sends_auth_time_is_stored_once_and_only_at_level_6(tmp_path):
+async def test_that_an_issuer_sends_auth_time_is_stored_once(tmp_path):
     async with world(tmp_path) as it:
         access = it.here.service.access
-        levels = it.here.cluster[A].journal.levels
-        levels.current = replace(levels.current, active=5)
         before = access._version
-        await it.browser().sign_in()
-        assert "add auth_time" in await confirm_without_auth_time(it, A)
-        assert access._version == before
-
-        levels.current = replace(levels.current, active=6)
         for _ in range(2):
             await it.browser().sign_in()
             assert access._version == before + 1

@@ -5,8 +5,6 @@ import re
 import pytest
 
 from api.web.pulls import choices, listing, texts
-from node.protocol.features import Feature
-from node.protocol.levels import HIGHEST
 from node.protocol.model.names import RepositoryName
 from node.service.pulls import search
 from node.workers.html import proposals
@@ -235,15 +233,6 @@ async def test_commits_are_listed_oldest_first(t):
     page = await visit(t, "rita", f"{PULL}/commits")
     steps = re.findall(r"Step (\d+)", page.words + (await page.press("Newer →")).words)
     assert list(map(int, steps)) == list(range(proposals.SHOWN + 2))
-
-
-async def test_below_their_level_the_pages_say_what_to_do(t, monkeypatch):
-    monkeypatch.setattr(Feature.PULL_REQUESTS, "level", HIGHEST + 1)
-    for path in ("pulls", "pull/new/main", "pull/1", "pull/1/commits", "pull/1/edit"):
-        page = await visit(t, "bob", f"/{WEB}/{path}")
-        assert page.status == 409
-        assert "Not available yet A pull request needs" in page.words
-        assert "gitquorum upgrade finalize" in page.words
 
 
 async def test_a_cluster_without_accounts_has_requests_too(tmp_path):

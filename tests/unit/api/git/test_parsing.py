@@ -171,7 +171,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
         Command("refs/heads/twice", A, B),
         Command("refs/heads/none", ZERO_OID, ZERO_OID),
     )
-    updates, refused = select(commands, 1)
+    updates, refused = select(commands)
     assert [update.ref for update in updates] == ["refs/heads/good"]
     assert refused == {
         "refs/replace/x": (
@@ -188,7 +188,7 @@ def test_every_invalid_command_is_refused_with_its_reason() -> None:
 
 def test_refs_beyond_the_limit_for_one_push_are_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.service.write.command.UPDATES_PER_REQUEST_MAX", 2)
-    updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)], 1)
+    updates, refused = select([Command(f"refs/tags/{n}", ZERO_OID, A) for n in range(3)])
     assert len(updates) == 2
     assert list(refused) == ["refs/tags/2"]
 

@@ -13,9 +13,8 @@ from typing import Any
 
 import pytest
 
-from node.ports.errors import DamagedPart, HistorySkipped, JournalDamaged
+from node.ports.errors import DamagedPart, JournalDamaged
 from node.protocol.consensus.acceptor import SnapshotOp, WriteVerdict
-from node.protocol.levels import Levels
 from node.protocol.messages import HistoryEntry
 from node.protocol.model.change import Change
 from node.protocol.model.register import Register
@@ -238,30 +237,8 @@ async def test_forgetting_a_repository_deletes_its_compressed_blocks(
     assert await spans(journal) == []
 
 
-async def test_skipped_history_is_compressed_once_it_is_downloaded(journal: SqliteJournal) -> None:
-    """History skipped by a snapshot is downloaded later (K10)."""
-    changes = chain(21)
-    register = Register(REPO, MEMBERS)
-    for change in changes:
-        register = register.applied(change)
-    await compress(journal, REPO, before_ms=5)
-    await journal.write(
-        SnapshotOp(REPO, changes[-1], register), at_ms=21, certificate=certificate(changes[-1])
-    )
-    await journal.mark_synced(REPO, 21)
-    await journal.flush()
-    assert await compress(journal, REPO) == [(1, 4)]
-    assert len(await journal.history(REPO, 0, 100)) == 12
-    with pytest.raises(HistorySkipped):
-        await journal.history(REPO, 12, 1)
-    await journal.fill_history(REPO, [entry(change) for change in changes[12:20]])
-    assert await compress(journal, REPO) == [(first, first + 3) for first in range(1, 20, 4)]
-    assert [each.change for each in await journal.history(REPO, 0, 100)] == changes
-
-
-async def test_level_7_compresses_history_during_a_backfill(journal: SqliteJournal) -> None:
+async def test_history_is_compressed_during_a_backfill(journal: SqliteJournal) -> None:
     """A second snapshot then puts blocks inside the skipped range."""
-    await journal.levels.raise_to(Levels(7, 7, 7, 7))
     changes = chain(30)
 
     async def take_snapshot(version):
