@@ -1,38 +1,28 @@
 """HTTP to the receivers of webhooks. It follows no redirect and keeps no cookie.
 
-An event goes through the environment's proxy, if one applies. If that fails, it is sent directly:
-the variables may be meant for an issuer or a bucket, and name a proxy that cannot reach internal
-receivers. Either way the target is one of ``hook_targets``. That setting lists origins, not
-resolved addresses, so it means the same if the proxy resolves the name.
-
-A proxy that refuses the target has not failed. It enforces a policy, so the event is not sent
-directly.
+An event goes through the environment's proxy, if one applies. Its target is one of
+``hook_targets``. That setting lists origins, not resolved addresses, so it means the same if the
+proxy resolves the name.
 
 Only the status and ``Retry-After`` of a response are used. aiohttp's errors quote the URL and the
 response, so their texts are never passed on.
 """
 
 import asyncio
-import time
 from collections.abc import Mapping
-from email.utils import mktime_tz, parsedate_tz
 
 import aiohttp
-import structlog
+import urllib3
 from yarl import URL
 
-from node.access.hooks.hooks import split_url
-from node.net.proxies import BadProxy, ProxyOptions, proxy_options
+from node.net.proxies import BadProxy, proxy_options
 from node.net.resolver import UncachedConnector
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 
 ANSWER_S = 10.0
-"""The time for one attempt.
-The direct attempt that follows a proxy's failure gets as much again."""
+"""The time for one attempt."""
 
-_ALLOW = "the proxy must allow the receiver, or NO_PROXY must list it"
-
-log = structlog.get_logger(__name__)
+_ALLOW = "the proxy must reach and allow the receiver, or NO_PROXY must list it"
 
 
 class HttpReceivers:
@@ -41,45 +31,17 @@ class HttpReceivers:
     def __init__(self, answer_s: float = ANSWER_S) -> None:
         self._answer_s = answer_s
         self._session: aiohttp.ClientSession | None = None
-        self._bypassed: set[str] = set()
-        """The targets for which a failure of the proxy has been logged.
-        ``hook_targets`` bounds their number."""
 
     async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> Reception:
         try:
             proxy = proxy_options(url, plain=True)
         except BadProxy as error:
-            first = Reception(0, str(error))
+            return Reception(0, str(error))
         except ValueError as error:  # the URL's host looks like an IPv6 address, but is none
-            return Reception(0, self._reason(error, proxied=False))
-        else:
-            try:
-                first = await self._send(url, headers, body, proxy)
-            except _TunnelForbidden as error:
-                return Reception(0, f"the proxy refused the tunnel with {error.status}; {_ALLOW}")
-            if proxy and url.startswith("http:") and first.status == 403:
-                return Reception(
-                    403, f"the receiver or the proxy answered 403; {_ALLOW}", first.retry_after_s
-                )
-            if not proxy or not _may_be_the_proxys(first, url):
-                return first
+            return self._failure(error, proxied=False)
 
-        direct = await self._send(url, headers, body, {})
-        if not direct.status:
-            return Reception(
-                first.status, f"through the proxy, {first.summary}; without it, {direct.summary}"
-            )
-        if direct.ok:
-            target = split_url(url)[0]
-            if target not in self._bypassed:
-                self._bypassed.add(target)
-                log.warning("hook proxy bypassed", target=target, reason=first.summary)
-        return direct
-
-    async def _send(
-        self, url: str, headers: Mapping[str, str], body: bytes, proxy: ProxyOptions
-    ) -> Reception:
-        if url.startswith("http:"):
+        is_relayed = bool(proxy) and url.startswith("http:")
+        if is_relayed:
             headers = {**headers, **proxy.get("proxy_headers", {})}
         try:
             target = URL(url, encoded=True)
@@ -89,18 +51,10 @@ class HttpReceivers:
                     target, data=body, headers=headers, allow_redirects=False, **proxy
                 ) as answer,
             ):
-                redirect = ", and redirects are not followed" if 300 <= answer.status < 400 else ""
-                return Reception(
-                    answer.status,
-                    f"the receiver answered {answer.status}{redirect}",
-                    retry_after_s(answer.headers),
-                )
-        except aiohttp.ClientHttpProxyError as error:
-            if not _is_proxy_failure(error.status):
-                raise _TunnelForbidden(error.status) from None
-            return Reception(0, self._reason(error, proxied=bool(proxy)))
+                summary = _summary(answer.status, is_relayed=is_relayed)
+                return Reception(answer.status, summary, retry_after_s(answer.headers))
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            return Reception(0, self._reason(error, proxied=bool(proxy)))
+            return self._failure(error, proxied=bool(proxy))
 
     async def close(self) -> None:
         if self._session is not None:
@@ -121,8 +75,19 @@ class HttpReceivers:
             )
         return self._session
 
-    def _reason(self, error: Exception, *, proxied: bool) -> str:
-        return failure_of(error, "receiver", self._answer_s, proxied=proxied)
+    def _failure(self, error: Exception, *, proxied: bool) -> Reception:
+        reason = failure_of(error, "receiver", self._answer_s, proxied=proxied)
+        return Reception(0, f"{reason}; {_ALLOW}" if proxied else reason)
+
+
+def _summary(status: int, *, is_relayed: bool) -> str:
+    """``is_relayed`` means that a proxy has passed the request on without a tunnel, so that its
+    errors look like the receiver's."""
+    if is_relayed and (status in (403, 407) or status >= 500):
+        return f"the receiver or the proxy answered {status}; {_ALLOW}"
+    if 300 <= status < 400:
+        return f"the receiver answered {status}, and redirects are not followed"
+    return f"the receiver answered {status}"
 
 
 def failure_of(error: Exception, host: str, waited_s: float, *, proxied: bool) -> str:
@@ -150,43 +115,10 @@ def failure_of(error: Exception, host: str, waited_s: float, *, proxied: bool) -
     return f"the {host} did not send an HTTP response"
 
 
-class _TunnelForbidden(Exception):
-    """The proxy works, but does not allow a connection to the receiver."""
-
-    def __init__(self, status: int) -> None:
-        super().__init__(status)
-        self.status = status
-
-
-def _is_proxy_failure(status: int) -> bool:
-    """Whether a proxy's status says that it lacks a valid password or cannot reach the target,
-    which forbids no target."""
-    return status == 407 or status >= 500
-
-
-def _may_be_the_proxys(reception: Reception, url: str) -> bool:
-    """Whether the proxy may have caused a failure.
-    Without a tunnel, its errors look like the receiver's."""
-    failed = _is_proxy_failure(reception.status)
-    return not reception.status or (
-        url.startswith("http:") and failed and not reception.retry_after_s
-    )
-
-
 def retry_after_s(headers: Mapping[str, str]) -> float:
-    """Parses ``Retry-After`` (RFC 9110, 10.2.3) as seconds, or as a date on the receiver's clock.
-    Returns 0 if unusable."""
-    value = headers.get("Retry-After", "").strip()
-    if value.isascii() and value.isdigit():
-        seconds = float(value)
-    else:
-        seconds = _timestamp(value) - (_timestamp(headers.get("Date", "")) or time.time())
-    return min(max(seconds, 0.0), RETRY_AFTER_S_MAX)
-
-
-def _timestamp(date: str) -> float:
+    """Returns the pause that ``Retry-After`` asks for, or 0 if the header is missing or invalid."""
+    retry = urllib3.Retry(retry_after_max=int(RETRY_AFTER_S_MAX))
     try:
-        parsed = parsedate_tz(date)
-        return float(mktime_tz(parsed)) if parsed else 0.0
-    except (ValueError, OverflowError, IndexError):
+        return retry.parse_retry_after(headers.get("Retry-After", "0"))
+    except (urllib3.exceptions.InvalidHeader, ValueError, OverflowError):
         return 0.0

@@ -149,7 +149,7 @@ async def test_a_node_reaches_its_bucket_through_the_proxy(monkeypatch, proxy, t
 
 
 @pytest.mark.parametrize("scheme", ["https", "http"])
-async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_connection_works(
+async def test_a_webhook_uses_only_the_proxy_unless_no_proxy_lists_its_receiver(
     monkeypatch, proxy, tls, scheme
 ):
     async def receive(request):
@@ -166,27 +166,26 @@ async def test_a_webhook_uses_the_proxy_and_still_arrives_if_only_a_direct_conne
         monkeypatch.setenv(variable, proxy.url())
         assert (await receivers.post(url, {}, b"{}")).status == 204
         assert proxy.hosts == ["login.test"]
-        with capture_logs() as logged:
-            for address in ("socks5://node:hunter2@127.0.0.1", proxy.url("hunter2")):
-                monkeypatch.setenv(variable, address)
-                assert (await receivers.post(url, {}, b"{}")).status == 204
-        assert [line["event"] for line in logged] == ["hook proxy bypassed"]
-        assert with_password == [scheme == "http", False, False]  # this proxy passes all headers on
-        await server.close()
-        failure = (await receivers.post(url, {}, b"{}")).summary
-        assert all(words in failure for words in ("407; without it", "receiver failed"))
-        assert not any(secret in f"{logged}{failure}" for secret in ("hunter2", "private"))
+        for address, said in (
+            ("socks5://node:hunter2@127.0.0.1", "must have the form"),
+            (proxy.url("hunter2"), "407"),
+        ):
+            monkeypatch.setenv(variable, address)
+            failure = (await receivers.post(url, {}, b"{}")).summary
+            assert said in failure
+            assert not any(secret in failure for secret in ("hunter2", "private"))
+        monkeypatch.setenv("NO_PROXY", "login.test")
+        assert (await receivers.post(url, {}, b"{}")).status == 204
+        assert with_password == [scheme == "http", False]  # this proxy passes all headers on
     finally:
         await receivers.close()
         await server.close()
 
 
 @pytest.mark.parametrize("scheme", ["https", "http"])
-@pytest.mark.parametrize(
-    ("status", "arrives"), [(302, False), (403, False), (451, False), (502, True), (503, True)]
-)
-async def test_a_webhook_bypasses_a_proxy_that_fails_but_not_one_that_refuses(
-    monkeypatch, proxy, tls, scheme, status, arrives
+@pytest.mark.parametrize("status", [403, 502, 503])
+async def test_a_webhook_does_not_bypass_a_proxy_that_refuses_or_fails(
+    monkeypatch, proxy, tls, scheme, status
 ):
     async def receive(request):
         received.append(request.path)
@@ -204,10 +203,9 @@ async def test_a_webhook_bypasses_a_proxy_that_fails_but_not_one_that_refuses(
         await receivers.close()
         await server.close()
     assert proxy.hosts == ["login.test"]
-    assert bool(received) == arrives
-    assert reception.ok == arrives
-    if status == 403:
-        assert "NO_PROXY" in reception.summary
+    assert not received
+    assert not reception.ok
+    assert "NO_PROXY" in reception.summary
 
 
 @pytest.mark.parametrize(

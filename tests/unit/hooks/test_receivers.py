@@ -3,7 +3,9 @@
 import asyncio
 import ssl
 from collections.abc import AsyncIterator
+from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
@@ -111,6 +113,7 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(
     [
         ("120", 120),
         ("9" * 400, 3600),
+        ("9" * 5000, 0),
         ("Sun, 06 Nov 1994 08:51:07 GMT", 90),
         ("Sunday, 06-Nov-94 08:51:07 GMT", 90),
         ("Sun, 06 Nov 1994 08:00:00 GMT", 0),
@@ -123,10 +126,8 @@ async def test_nothing_is_sent_to_a_receiver_with_an_untrusted_certificate(
 async def test_the_retry_after_header_may_contain_seconds_or_a_date(
     receivers, monkeypatch, value, seconds
 ):
-    monkeypatch.setattr(
-        "http.server.BaseHTTPRequestHandler.date_time_string",
-        lambda _: "Sun, 06 Nov 1994 08:49:37 GMT",
-    )
+    now = datetime(1994, 11, 6, 8, 49, 37, tzinfo=UTC)
+    monkeypatch.setattr("urllib3.util.retry.time", SimpleNamespace(time=now.timestamp))
     with HttpReceiver(lambda posted: (503, {"Retry-After": value})) as receiver:
         reception = await receivers.post(receiver.url, {}, b"{}")
     assert reception.status == 503
