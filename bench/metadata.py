@@ -26,7 +26,6 @@ from typing import Any
 
 from bench.rounds import Work, measure
 from node.client.rest import authorization, request
-from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.metadata_refs import RESTORE_OPTION
 from node.protocol.model.quorum import VoterSet
@@ -183,7 +182,7 @@ def _status_logs(
             tip = builder.commit(
                 retention.compacted(chains.text_of(tip), register, None, crowded=False)
             )
-        tips[edit.ref] = edit.apply(tip, Attempt(register, builder, now, HIGHEST, tight=False)).tip
+        tips[edit.ref] = edit.apply(tip, Attempt(register, builder, now)).tip
     return builder.finish(tips.values())[1].pack, tips
 
 

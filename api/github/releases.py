@@ -282,7 +282,6 @@ async def _save(req: ApiRequest, old: Release, asked: _Fields) -> Release:
             "gitquorum cannot generate release notes or discussions: write the notes yourself.",
         )
 
-    req.service.metadata.check_level()
     new = asked.applied(old, (), 1)
     _check_right(req, old, new)
     check_release(new, await visible_releases(req))

@@ -3,12 +3,11 @@ protocol they are ordinary refs.
 
     refs/home/metadata/statuses/9f      the statuses of the commits whose IDs begin with 9f
     refs/home/metadata/releases         all releases
-    refs/home/metadata/level-4          an empty commit, which exists if the releases are in the
-                                        format of cluster level 4
     refs/home/metadata/pulls/…          pull requests (``service/pulls/store.py``)
+    refs/home/metadata/level-4          an empty commit that old repositories have, and that nothing
+                                        reads
 
-No version of gitquorum has ever let clients write below ``refs/home/``, and these refs are never
-advertised.
+Clients cannot write below ``refs/home/``, and these refs are never advertised.
 """
 
 from collections.abc import Sequence
@@ -21,7 +20,6 @@ from node.protocol.model.refs import RefTable
 METADATA_PREFIX = f"{HIDDEN_PREFIX}metadata/"
 STATUSES_PREFIX = f"{METADATA_PREFIX}statuses/"
 RELEASES_REF = RefName(f"{METADATA_PREFIX}releases")
-TREE_LEVEL_REF = RefName(f"{METADATA_PREFIX}level-4")
 PULLS_PREFIX = f"{METADATA_PREFIX}pulls/"
 OPEN_PULLS_PREFIX = f"{PULLS_PREFIX}open/"
 """A repository has refs with this prefix only while it has an open request."""

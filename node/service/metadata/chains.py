@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from node.service.metadata.commits import MetadataCommit
 
 DEPTH_MAX = 32
-"""The maximum number of commits in a chain. Version 0.4.0 reads no more."""
+"""The maximum number of commits in a chain."""
 SLACK_BYTES = 4096
 """The least growth between two compactions."""
 
@@ -36,13 +36,10 @@ def has_doubled(tip: MetadataCommit | None) -> bool:
     return bool(newer) and sum(newer) >= max(first, SLACK_BYTES)
 
 
-def appended(
-    tip: MetadataCommit | None, lines: bytes, spare: int = 0
-) -> tuple[bytes, Sequence[MetadataCommit]]:
-    """Returns the message and the parents of a commit that appends ``lines``.
-    The chain keeps room for ``spare`` commits."""
-    if tip and tip.count >= DEPTH_MAX - spare:
-        while tip.parents and (tip.count >= DEPTH_MAX - spare or len(tip.message) <= len(lines)):
+def appended(tip: MetadataCommit | None, lines: bytes) -> tuple[bytes, Sequence[MetadataCommit]]:
+    """Returns the message and the parents of a commit that appends ``lines``."""
+    if tip and tip.count >= DEPTH_MAX:
+        while tip.parents and (tip.count >= DEPTH_MAX or len(tip.message) <= len(lines)):
             lines = tip.message + lines
             tip = tip.parents[0]
     return lines, (tip,) if tip else ()

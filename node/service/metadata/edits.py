@@ -20,9 +20,6 @@ class Attempt(NamedTuple):
     register: Register
     builder: PackBuilder
     now: Now
-    level: int
-    tight: bool
-    """Whether the quota is nearly used up, so that the write must avoid rewriting data."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,8 +29,6 @@ class Applied(Generic[Value]):
     """The status or release as it is stored."""
     exempt: bool = False
     """Whether a quota must not refuse the write."""
-    needs: RefName | None = None
-    """A ref that must exist with the new tip, because it marks the tip's format."""
 
 
 class NewTag(NamedTuple):

@@ -1,5 +1,4 @@
-"""The stored records: statuses, releases and assets.
-Version 0.4.0 reads them, and ignores the fields that it does not know."""
+"""The stored records: statuses, releases and assets."""
 
 from typing import Literal
 
@@ -28,7 +27,7 @@ class Status(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False)
     """The start of the retention period, if it differs from the creation time because the clocks
     disagreed."""
     rights: ReportedRights | None = None
-    """The rights with which the status was reported. They are stored from level 6 on."""
+    """The rights with which the status was reported. Old statuses have none."""
 
     @property
     def at_ms(self) -> int:

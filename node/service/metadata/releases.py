@@ -7,10 +7,9 @@ from operator import attrgetter
 from msgspec import structs
 
 from node.ports.errors import EditRefused
-from node.protocol.model.metadata_refs import RELEASES_REF, TREE_LEVEL_REF
+from node.protocol.model.metadata_refs import RELEASES_REF
 from node.protocol.model.register import Register
 from node.protocol.model.times import AGREE_MS
-from node.service.metadata import trees
 from node.service.metadata.commits import LOOP_BYTES_MAX, MetadataCommit
 from node.service.metadata.edits import Applied, Attempt, Edit, NewTag
 from node.service.metadata.latest import latest_of
@@ -76,7 +75,7 @@ def changing(
         if uploaded and uploaded.sha256 not in attempt.register.files:
             raise EditRefused("the asset's file is no longer in the repository; upload it again")
         shrinks = old is not None and _is_smaller(new, old)
-        tip = written(tip, old, new, attempt, shrinks=shrinks)
+        tip = written(attempt.builder, tip, old, new)
         releases = releases_in(tip)
         if (
             not shrinks
@@ -87,9 +86,7 @@ def changing(
                 f"the releases exceed the limit of {TEXT_BYTES_MAX >> 20} MiB of text; "
                 "delete old releases"
             )
-        return Applied(
-            tip, new, shrinks or bool(uploaded), TREE_LEVEL_REF if trees.is_folder(tip) else None
-        )
+        return Applied(tip, new, exempt=shrinks or bool(uploaded))
 
     return Edit(RELEASES_REF, apply, tag)
 

@@ -33,7 +33,7 @@ _ENCODER = msgspec.json.Encoder()
 
 def encoded(statuses: Iterable[Status]) -> bytes:
     """Returns the lines of a log.
-    A status without rights omits that last field, as the format below level 6 does."""
+    A status without rights omits that last field."""
     return _ENCODER.encode_lines(statuses).replace(b",null]\n", b"]\n")
 
 

@@ -12,7 +12,6 @@ import msgspec
 from msgspec import structs
 
 from node.ports.errors import EditRefused
-from node.protocol.features import Feature
 from node.protocol.model.ids import RefName
 from node.protocol.model.metadata_refs import STATUSES_PREFIX
 from node.protocol.model.register import Register
@@ -44,7 +43,6 @@ def adding(status: Status) -> Edit[Status]:
             id=id_ms << 8 | int(status.commit[:2], 16),
             created_ms=0 if id_ms == now.best_ms else now.best_ms,
             kept_from_ms=0 if now.agreed else now.latest_ms,
-            rights=status.rights if Feature.REPORTED_RIGHTS.allowed_at(attempt.level) else None,
         )
         return Applied(attempt.builder.commit(*chains.appended(tip, encoded([new]))), new)
 

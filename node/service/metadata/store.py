@@ -20,14 +20,12 @@ from typing import Any, NamedTuple
 from node.access.protection.reporters import limited_contexts
 from node.access.rules import Credential, Right, Who
 from node.common.concurrency_limiter import ConcurrencyLimiter
-from node.membership.upgrade import UpgradeRefused
 from node.ports.errors import Busy, EditRefused, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.messages import INLINE_PACK_BYTES_MAX, InlinePack
 from node.protocol.model.change import ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, RefName, RepoId, TxnId
-from node.protocol.model.metadata_refs import RELEASES_REF, STATUSES_PREFIX, TREE_LEVEL_REF
+from node.protocol.model.metadata_refs import RELEASES_REF, STATUSES_PREFIX
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import Register
 from node.protocol.repack import size_of
@@ -121,13 +119,6 @@ class MetadataStore:
         self._races = Races()
         self.loader = Loader(storage, contents)
 
-    def check_level(self) -> None:
-        refusal = Feature.METADATA.refusal(
-            "storing statuses and releases", self._storage.journal.levels.current.active
-        )
-        if refusal:
-            raise UpgradeRefused(refusal)
-
     async def check(self, register: Register, edit: Edit[Any], more_bytes: int) -> None:
         """Raises if the edit would be refused now, or if it exceeds a quota together with
         ``more_bytes``. Writes nothing."""
@@ -149,7 +140,6 @@ class MetadataStore:
         """Applies the edit to this node's newest copy. The outcome is REJECTED only if the edit's
         tag is refused. If other nodes keep moving the ref, raises ``elsewhere`` instead of
         writing."""
-        self.check_level()
         key = name.key, by, edit.ref == RELEASES_REF
         queue = self._queues[key]
         write = _Write(edit, alone=bool(edit.tag))
@@ -235,8 +225,7 @@ class MetadataStore:
                     outcome = await self._push(name, register, built, tag)
                 else:
                     admit = partial(self._access.require, by, Right.WRITE, name.key)
-                    atomic = TREE_LEVEL_REF in built.tips
-                    outcome = await self.submit(name, admit, register, built, txn, atomic=atomic)
+                    outcome = await self.submit(name, admit, register, built, txn, atomic=False)
                     for ref, _ in outcome.rejections:
                         self._races.on_lost((name.key, ref))
                     outcome = None if outcome.kind is OutcomeKind.REJECTED else outcome
@@ -255,7 +244,8 @@ class MetadataStore:
         self, register: Register, batch: Sequence[_Write], *, tight: bool
     ) -> Built | None:
         """Applies the writes, and sets their ``applied``.
-        If all are refused, sets their results and returns ``None``."""
+        If all are refused, sets their results and returns ``None``. ``tight`` means that the quota
+        is nearly used up, so that no log is compacted."""
         old = await self.loader.tips(register, {write.edit.ref for write in batch})
         compactions = {}
         if not tight:
@@ -263,10 +253,7 @@ class MetadataStore:
                 compactions[ref] = await self._compaction(register, ref, tip)
 
         now = self._env.clock.bounds()
-        level = self._storage.journal.levels.current.active
-        attempt = Attempt(
-            register, PackBuilder(register.object_format, now.best_ms), now, level, tight
-        )
+        attempt = Attempt(register, PackBuilder(register.object_format, now.best_ms), now)
         build = partial(_built, attempt, old, compactions, batch)
         size_bytes = sum(map(size_bytes_of, old.values()))
         is_small = size_bytes <= LOOP_BYTES_MAX and not any(compactions.values())
@@ -410,8 +397,6 @@ def _built(
             write.applied = refused
             continue
         new[write.edit.ref] = applied.tip
-        if applied.needs and applied.needs not in refs:
-            new[applied.needs] = builder.commit(b"")
     updates = tuple(
         RefUpdate(ref, refs[ref].oid if ref in refs else ZERO_OID, tip.oid)
         for ref, tip in new.items()

@@ -5,7 +5,6 @@ import random
 from hashlib import sha256
 from types import SimpleNamespace
 
-import msgspec
 import pytest
 from msgspec.structs import replace
 
@@ -31,17 +30,14 @@ ACCESS_REPOSITORY = SimpleNamespace(refs={"refs/heads/main": Ref("aa0")})
 class Stored:
     """One metadata ref, without a node. ``packs`` holds what each write has stored."""
 
-    def __init__(self, level=4):
-        self.level = level
+    def __init__(self):
         self.tip = None
         self.packs = []
         self.now = Now.exactly(DAY_MS)
 
-    def write(self, edit, *, tight=False):
+    def write(self, edit):
         builder = PackBuilder(ObjectFormat.SHA1, self.now.best_ms)
-        applied = edit.apply(
-            self.tip, Attempt(ACCESS_REPOSITORY, builder, self.now, self.level, tight)
-        )
+        applied = edit.apply(self.tip, Attempt(ACCESS_REPOSITORY, builder, self.now))
         self.tip = applied.tip
         self.packs.append(builder.finish([self.tip])[1])
         return applied.value
@@ -71,8 +67,8 @@ class Stored:
             )
         )
 
-    def delete(self, release, **how):
-        self.write(changing(release, lambda old, *_: replace(old, deleted=True)), **how)
+    def delete(self, release):
+        self.write(changing(release, lambda old, *_: replace(old, deleted=True)))
 
     def mean_bytes(self, last):
         return sum(len(each.pack) + len(each.index) for each in self.packs[-last:]) / last
@@ -128,18 +124,15 @@ def test_other_writers_cannot_displace_a_status(monkeypatch):
     assert kept[-1] == reported
 
 
-@pytest.mark.parametrize(
-    ("level", "ending"), [(5, b",0,0]\n"), (6, b',0,0,[true,["qa"],false]]\n')]
-)
-def test_the_rights_of_a_reporter_are_stored_from_level_6_on(level, ending):
-    log = Stored(level)
+def test_the_rights_of_a_reporter_are_stored():
+    log = Stored()
     log.write(
         statuses.adding(
             Status("aa1", "success", "ci", None, None, "ada", rights=ReportedRights(True, ("qa",)))
         )
     )
     log.compact(log.now)
-    assert chains.text_of(log.tip).endswith(ending)
+    assert chains.text_of(log.tip).endswith(b',0,0,[true,["qa"],false]]\n')
 
 
 def test_a_wrong_clock_neither_expires_statuses_nor_dates_later_ones():
@@ -164,9 +157,8 @@ def test_a_wrong_clock_neither_expires_statuses_nor_dates_later_ones():
         assert log.state("aa3") == state
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_releases_and_assets_do_not_inherit_a_wrong_date(level):
-    stored = Stored(level)
+def test_releases_and_assets_do_not_inherit_a_wrong_date():
+    stored = Stored()
     stored.now = Now.exactly(500 * DAY_MS)
     fast = stored.create("v1")
     stored.now = Now.exactly(DAY_MS)
@@ -208,9 +200,8 @@ def test_a_write_stores_about_as_much_at_ten_times_the_size():
     assert all(large <= 1.5 * small for small, large in zip(costs(25), costs(250), strict=True))
 
 
-@pytest.mark.parametrize("level", [3, 4])
-def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_path, level):
-    stored = Stored(level)
+def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_path):
+    stored = Stored()
     created = [
         stored.attach(stored.create(f"v{number}", random.randbytes(2000).hex()), f"{number}")
         for number in range(40)
@@ -226,15 +217,6 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
         output = git("log", "-z", f"--format={LOG_FORMAT}", stored.tip.oid, cwd=tmp_path)
         tip = parse_commits(output, [stored.tip.oid])[stored.tip.oid]
         assert sorted(releases_in(tip), key=lambda each: each.id) == created
-        # What version 0.4.0 does: at most 32 commits with one parent, and the last line of each ID
-        # counts.
-        if level == 3:
-            assert tip.count == len(chains.messages_of(tip)) <= 32
-            lines = {
-                each.id: each
-                for each in msgspec.json.Decoder(Release).decode_lines(chains.text_of(tip))
-            }
-            assert [each for each in lines.values() if not each.deleted] == created
         listed = git("rev-list", "--objects", tip.oid, cwd=tmp_path).decode().split()
         reached = {word for word in listed if len(word) == 64}
         live = {each.assets[0].sha256 for each in created}
@@ -243,12 +225,12 @@ def test_git_reaches_the_files_of_live_assets_and_deleting_frees_the_others(tmp_
 
     check()
     for _ in range(20):
-        stored.delete(created.pop(0), tight=True)
+        stored.delete(created.pop(0))
     assert stored.mean_bytes(20) < 2500
-    assert len(check()) == (20 if level == 3 else 0)
+    assert not check()
     for _ in range(19):
         stored.delete(created.pop(0))
-    assert len(check()) <= (2 if level == 3 else 0)
+    assert not check()
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,6 @@ from node.access.records import ACCESS_REPOSITORY, SYSTEM, RepositoryRecord, enc
 from node.catalog.repositories import decode_entry, entry_tag
 from node.client.disk_lists import ReadBlobs
 from node.diagnose.drill.push import commit
-from node.protocol.levels import HIGHEST
 from node.protocol.model.change import Change, ChangeKind, PackRef, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.object_format import ObjectFormat
@@ -129,7 +128,7 @@ class FarmChanges:
             return self._update(name, actor, {edit.ref: self._hex(20)})
 
         builder = PackBuilder(ObjectFormat.SHA1, self._at_ms)
-        attempt = Attempt(self.registers[name], builder, Now.exactly(self._at_ms), HIGHEST, False)
+        attempt = Attempt(self.registers[name], builder, Now.exactly(self._at_ms))
         tip = edit.apply(self._logs.get((name, edit.ref)), attempt).tip
         self._logs[name, edit.ref] = tip
         self._packs[name].append(builder.finish([tip])[1].pack)

@@ -3,7 +3,6 @@ restoring from backup."""
 
 import asyncio
 import random
-from dataclasses import replace
 from hashlib import sha256
 from unittest.mock import patch
 from urllib.parse import quote
@@ -12,16 +11,15 @@ import pytest
 from structlog.testing import capture_logs
 
 from api.server.middleware import as_problem
-from node.backup.source import Source
 from node.maintenance.housekeeping import pack_scheduler
 from node.membership.upgrade import UpgradeRefused
 from node.placement.moves import rebalancer
 from node.ports.errors import ArchiveRefused, EditRefused, QuotaExceeded, RepositoryIncomplete
-from node.protocol.features import Feature
-from node.protocol.model.metadata_refs import RELEASES_REF, feature_of, is_metadata
+from node.protocol.model.lfs import LargeFile
+from node.protocol.model.metadata_refs import RELEASES_REF, is_metadata
 from node.protocol.model.names import RepositoryName
 from node.replica import syncer
-from node.service.metadata import releases
+from node.service.metadata import chains, releases, trees
 from node.service.read.reads import Consistency
 from node.storage.git.packs import repacker
 from tests.support.asgi import ask
@@ -30,7 +28,7 @@ from tests.support.in_process.forwarding import forwarding_site
 from tests.support.in_process.git_node import git
 from tests.support.in_process.operator_terminal import OperatorTerminal
 from tests.support.in_process.outposts import world
-from tests.support.in_process.runtime import OPERATOR, A
+from tests.support.in_process.runtime import OPERATOR
 from tests.support.in_process.site import site
 from tests.support.waiting import until
 
@@ -195,12 +193,6 @@ async def test_statuses_and_releases_survive_maintenance_and_a_restore(
             await check("acme/shop")
 
             await shell.run(f"backup {tmp_path / 'saved'}")
-            with monkeypatch.context() as older:
-                older.setattr(Source, "level", lambda self: 2)
-                await shell.run(
-                    f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back", code=1
-                )
-            await api("GET", "/api/v3/repos/acme/back", status=404)
             for _ in range(2):
                 await shell.run(f"restore {tmp_path / 'saved'} --only acme/shop --as acme/back")
             for node in here.cluster.nodes:
@@ -224,7 +216,7 @@ async def test_an_outpost_forwards_statuses_and_releases_to_the_home_region(tmp_
         await regions.equal("eu")
         assert [
             sum(map(is_metadata, regions.register(region).refs)) for region in ("us", "eu")
-        ] == [3, 0]
+        ] == [2, 0]
 
 
 async def register_of(here):
@@ -302,7 +294,7 @@ async def test_a_release_and_its_tag_are_one_change_and_a_refusal_changes_nothin
             await api("GET", f"/api/v3/repos/acme/{name}", status=404)
 
 
-async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their_names(tmp_path):
+async def test_assets_keep_their_names(tmp_path):
     names = {
         "説明.pdf": "",
         "Gro\u0308ßen.csv": "",
@@ -315,18 +307,13 @@ async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their
         "app\u200d.zip": "app.zip",
     }
     async with site(tmp_path, access="open") as here:
-        levels = here.cluster[A].journal.levels
-        levels.current = replace(levels.current, active=3)
         api = Api(here)
         await here.create(WEB, {"a": "1"})
-        ids = [
-            (await api("POST", "releases", {"tag_name": tag, "body": tag}, 201)).json["id"]
-            for tag in ("v1", "v2")
-        ]
+        number = (await api("POST", "releases", {"tag_name": "v1"}, 201)).json["id"]
         for given, stored in names.items():
             asset = (
                 await api(
-                    "POST", f"releases/{ids[0]}/assets?name={quote(given)}", given.encode(), 201
+                    "POST", f"releases/{number}/assets?name={quote(given)}", given.encode(), 201
                 )
             ).json
             assert asset["name"] == (stored or given)
@@ -335,17 +322,44 @@ async def test_releases_of_level_3_are_converted_unchanged_and_assets_keep_their
             )
             assert served.body == given.encode()
             assert served.headers["content-disposition"].isascii()
-        await api("POST", f"releases/{ids[0]}/assets?name={quote('語' * 86)}", b"x", 422)
-        before = await api.get("releases")
-        assert feature_of((await register_of(here)).refs) is Feature.METADATA
+        await api("POST", f"releases/{number}/assets?name={quote('語' * 86)}", b"x", 422)
 
-        levels.current = replace(levels.current, active=4)
-        await api("DELETE", f"releases/{ids[1]}", status=204)
+
+def as_log(builder, tip, old, new):
+    """Writes a release as 0.4.0 did."""
+    files = [LargeFile(asset.sha256, asset.size_bytes) for asset in new.assets]
+    return builder.commit(*chains.appended(tip, releases.encoded([new])), files)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+async def test_a_log_of_releases_is_read_and_becomes_a_tree_at_its_next_write(tmp_path, is_full):
+    async def is_tree():
+        tips = await here.service.metadata.loader.tips(await register_of(here), [RELEASES_REF])
+        return trees.is_folder(tips[RELEASES_REF])
+
+    async with site(tmp_path) as here:
+        api = Api(here, token=(await here.account("ada", admin=True)).token)
+        await here.create(WEB, {"a": "1"})
+        with patch.object(releases, "written", as_log):
+            for tag in ("v1", "v2"):
+                made = await api("POST", "releases", {"tag_name": tag, "body": tag}, 201)
+                await api("POST", f"releases/{made.json['id']}/assets?name=a", tag.encode(), 201)
         here.service.metadata.loader._cache.clear()
-        assert await api.get("releases") == before[1:]
-        register = await register_of(here)
-        assert feature_of(register.refs) is Feature.RELEASE_TREES
-        git("fsck", "--strict", cwd=(await here.service.contents.folder(register)).path)
+        newer, older = await api.get("releases")
+        assert [each["body"] for each in (newer, older)] == ["v2", "v1"]
+        assert not await is_tree()
+
+        if is_full:
+            await here.edit({WEB: {"quota_bytes": 1}})
+            await api("PATCH", f"releases/{older['id']}", {"body": "longer notes"}, 413)
+        await api("DELETE", f"releases/{newer['id']}", status=204)
+        here.service.metadata.loader._cache.clear()
+        assert await is_tree()
+        assert await api.get("releases") == [older]
+        asset = await api("GET", f"releases/assets/{older['assets'][0]['id']}", **BINARY)
+        assert asset.body == b"v1"
+        folder = await here.service.contents.folder(await register_of(here))
+        git("fsck", "--strict", cwd=folder.path)
 
 
 @pytest.mark.parametrize(

@@ -15,7 +15,6 @@ from node.protocol.model.metadata_refs import (
     RELEASES_REF,
     RESTORE_OPTION,
     STATUSES_PREFIX,
-    TREE_LEVEL_REF,
 )
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.object_format import ObjectFormat
@@ -155,8 +154,6 @@ async def test_commit_statuses_appear_in_the_api_and_on_web_pages(tmp_path, monk
         assert len(await api.get(f"statuses/{tip}")) == len(listed) + 1, (
             "a write with an unknown outcome is not repeated"
         )
-
-        assert await push(Command(TREE_LEVEL_REF, ZERO_OID, tip)) is OutcomeKind.REJECTED
 
 
 async def test_concurrent_writers_on_three_nodes_lose_no_status(tmp_path, monkeypatch):
