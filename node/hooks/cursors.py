@@ -7,7 +7,7 @@ saved yet stay in memory.
 """
 
 import asyncio
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 
 import structlog
@@ -37,13 +37,6 @@ class Cursors:
         """Returns a cursor for each key. A cursor that was never set is at version 0."""
         async with self._turn:
             return await self._read(keys)
-
-    async def everything(self) -> list[HookCursor]:
-        async with self._turn:
-            stored: Sequence[HookCursor] = ()
-            with self._logged():
-                stored = await self._file.read(None)
-            return [*stored, *self._unsaved.values()]
 
     async def merge(self, cursors: Collection[HookCursor]) -> list[HookCursor]:
         """Returns the cursors that have advanced to another version."""

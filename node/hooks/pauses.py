@@ -30,13 +30,8 @@ class Pauses:
         lasts = pause.until_ms is None or 0 < pause.until_ms - now_ms <= longest_ms
         return pause.reason if lasts else ""
 
-    def of(self, hooks: Iterable[str] | None) -> tuple[HookPause, ...]:
-        """Returns the pauses of these hooks, or of all hooks."""
-        return tuple(
-            self._pauses[hook]
-            for hook in (self._pauses if hooks is None else hooks)
-            if hook in self._pauses
-        )
+    def of(self, hooks: Iterable[str]) -> tuple[HookPause, ...]:
+        return tuple(self._pauses[hook] for hook in hooks if hook in self._pauses)
 
     def refused(self, hook: str, reception: Reception, now_ms: int) -> None:
         """Starts a pause if the refusal asks for one."""

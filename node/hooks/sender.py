@@ -44,6 +44,7 @@ from node.protocol.messages import HookCursor, HookCursorPage, HookCursors, Mirr
 from node.protocol.model.ids import NodeId, RefName, RepoId
 from node.protocol.model.quorum import VoterSet
 from node.protocol.model.register import preferred
+from node.protocol.unset import UNSET
 from node.replica.parts import ClusterView, Environment, Storage
 from node.replica.replicas import Replicas
 
@@ -84,9 +85,7 @@ class Sender:
         self.backlogs = Backlogs()
         self._cursors = Cursors(edges.file)
         self._pauses = Pauses()
-        self.exchange = Exchange(
-            env, cluster.peers, storage.journal.levels, self._cursors, self.backlogs, self._pauses
-        )
+        self.exchange = Exchange(env, cluster.peers, self._cursors, self.backlogs, self._pauses)
         self._follower = Follower(
             env, storage.journal, cluster, access, self._cursors, self.backlogs
         )
@@ -162,19 +161,18 @@ class Sender:
     async def page(self, asked: HookCursors) -> HookCursorPage:
         """Answers a peer's query."""
         if asked.with_mirrors:
-            reports = await self._mirror_reports(asked.hook_ids or ())
-            empty = HookCursorPage("", 0, (), more=False, hooks="")
-            return empty if reports is None else structs.replace(empty, mirrors=reports)
+            reports = await self._mirror_reports(asked.hook_ids)
+            return HookCursorPage(mirrors=UNSET if reports is None else reports)
         self._follower.asked(asked.events or ())
         return self._with_status(await self.exchange.page(asked), asked)
 
     def status(self, hook_ids: Sequence[str]) -> HookCursorPage:
         """Returns this node's undelivered events and failures, for display."""
-        empty = HookCursorPage("", 0, (), more=False, hooks="")
-        return self._with_status(empty, HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
+        question = HookCursors(with_waiting=True, hook_ids=tuple(hook_ids))
+        return self._with_status(HookCursorPage(), question)
 
     async def statuses(self, hook_ids: Sequence[str]) -> Sequence[HookCursorPage]:
-        """Like ``status``, but asks all live peers. Requires cluster level 2."""
+        """Like ``status``, but asks all live peers."""
         if not hook_ids:
             return ()
         return await self.exchange.ask_all(HookCursors(with_waiting=True, hook_ids=tuple(hook_ids)))
@@ -245,14 +243,13 @@ class Sender:
         return self._env.clock.wall_ms()
 
     def _with_status(self, page: HookCursorPage, asked: HookCursors) -> HookCursorPage:
-        hook_ids = asked.hook_ids or None
-        backlogs = self.backlogs.waiting(hook_ids)
+        backlogs = self.backlogs.waiting(asked.hook_ids)
         backlogs = [backlog for backlog in backlogs if not backlog.hook.is_mirror]
         troubles = ((each.id, self._obstacle(each) or each.trouble) for each in backlogs)
         page = structs.replace(
             page,
             troubles=tuple(each for each in troubles if each[1]),
-            pauses=self._pauses.of(hook_ids),
+            pauses=self._pauses.of(asked.hook_ids),
         )
         if asked.with_waiting:
             return structs.replace(page, waiting=oldest_events(backlogs, self._env.clock.now()))
@@ -276,9 +273,6 @@ class Sender:
         self.has_mirrors = has_hooks and has_mirrors(self._access.state)
         if has_hooks and not self._has_hooks:
             await self._follower.resume()
-        if await self.exchange.follow(self._access.state):
-            # The queries of earlier releases do not name the events that a peer is waiting for.
-            self._follower.begin_again()
         if self._has_hooks and not has_hooks:
             self.backlogs.clear()
             self._follower.begin_again()
@@ -308,7 +302,7 @@ class Sender:
         if not examined:
             return
 
-        alive = self.exchange.able - self._cluster.peers.heartbeats.unanswering
+        alive = self.exchange.known_peers - self._cluster.peers.heartbeats.unanswering
         pages = await self.exchange.ask(self._questions(examined, alive))
         troubles = [dict(page.troubles) for page in pages.values()]
         for backlog in examined:

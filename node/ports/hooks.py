@@ -61,8 +61,8 @@ class CursorFile(Protocol):
     """Persists cursors across restarts. A lost cursor only causes an event to be resent.
     Methods raise ``StorageError``."""
 
-    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
-        """Returns the stored cursors with these keys, or all of them."""
+    async def read(self, keys: Collection[CursorKey]) -> Sequence[HookCursor]:
+        """Returns the stored cursors with these keys."""
         ...
 
     async def save(self, cursors: Sequence[HookCursor]) -> None: ...

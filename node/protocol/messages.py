@@ -965,19 +965,16 @@ class UploadPage:
 
 @dataclass(frozen=True, slots=True)
 class HookCursors:
-    """Asks for webhook delivery cursors. Without ``hook_ids``, it asks for all that have changed
-    since the last reply, from which ``run`` and ``since`` are copied."""
+    """Asks for webhook delivery cursors."""
 
-    run: str = ""
-    since: int = 0
+    hook_ids: tuple[str, ...] = ()
+    """The hooks that the reply describes."""
     with_waiting: bool | Unset = UNSET
-    hook_ids: tuple[str, ...] | Unset = UNSET
-    """The only hooks that the reply describes. Requires ``Feature.OWNED_HOOKS``."""
     events: tuple[tuple[str, RepoId, int], ...] | Unset = UNSET
     """The cursors to return, as (hook, repository, the version that the asking node is waiting
     for)."""
     with_mirrors: bool | Unset = UNSET
-    """Asks for ``HookCursorPage.mirrors``. Requires ``Feature.PUSH_MIRRORS``."""
+    """Asks for ``HookCursorPage.mirrors``."""
 
     def __post_init__(self) -> None:
         for _, repository, _ in self.events or ():
@@ -1059,15 +1056,9 @@ class MirrorReport:
 
 
 class HookCursorPage(Struct, frozen=True):
-    """The reply to ``HookCursors``.
-    ``run`` names the answering process, and ``reached`` is the next request's ``since``."""
+    """The reply to ``HookCursors``."""
 
-    run: str
-    reached: int
-    cursors: tuple[HookCursor, ...] = field(name="marks")
-    more: bool
-    hooks: str
-    """A digest of the set of hooks for which the answering node has loaded delivery cursors."""
+    cursors: tuple[HookCursor, ...] = field(name="marks", default=())
     troubles: tuple[tuple[str, str], ...] = ()
     """Pairs of (hook, why its deliveries fail on the answering node), for display only."""
     pauses: tuple[HookPause, ...] = ()
@@ -1076,6 +1067,12 @@ class HookCursorPage(Struct, frozen=True):
     For display only."""
     mirrors: tuple[MirrorReport, ...] | Unset = UNSET
     """Unset unless it was asked for, and the answering node knows what its mirrors lack."""
+
+    # Release 0.9.0 requires these four fields, but does not use them.
+    run: str = ""
+    reached: int = 0
+    more: bool = False
+    hooks: str = ""
 
 
 AnyDownload = Download | DownloadFile

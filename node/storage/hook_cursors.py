@@ -55,10 +55,8 @@ class SqliteCursors:
             (data_dir / FILE).unlink(missing_ok=True)
         return cls(data_dir)
 
-    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
+    async def read(self, keys: Collection[CursorKey]) -> Sequence[HookCursor]:
         def rows(db: sqlite3.Connection) -> Iterable[Any]:
-            if keys is None:
-                return db.execute("SELECT * FROM marks")
             return (
                 row
                 for key in keys
@@ -130,7 +128,7 @@ class SqliteCursors:
 def _cursor(
     db: sqlite3.Connection, hook: str, repository: RepoId, taken: int, seen: int
 ) -> HookCursor:
-    """An earlier release moves a cursor without removing its progress, so ``taken`` must match."""
+    """A file of an earlier release may hold outdated progress, so ``taken`` must match."""
     query = "SELECT * FROM progress WHERE hook = ? AND repository = ? AND taken = ?"
     rows = _intact(db.execute(query, (hook, repository, taken)))
     progress = json.decode(rows[0][-1], type=MirrorProgress) if rows else UNSET

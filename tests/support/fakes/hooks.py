@@ -91,14 +91,9 @@ class MemoryCursors:
         self.saved: Checkpoint | None = None
         self.read_count = 0
 
-    async def read(self, keys: Collection[CursorKey] | None) -> Sequence[HookCursor]:
-        found = (
-            list(self.cursors.values())
-            if keys is None
-            else [self.cursors[key] for key in keys if key in self.cursors]
-        )
-        self.read_count += len(self.cursors if keys is None else keys)
-        return found
+    async def read(self, keys: Collection[CursorKey]) -> Sequence[HookCursor]:
+        self.read_count += len(keys)
+        return [self.cursors[key] for key in keys if key in self.cursors]
 
     async def save(self, cursors: Sequence[HookCursor]) -> None:
         self.cursors |= {(cursor.hook, cursor.repository): cursor for cursor in cursors}

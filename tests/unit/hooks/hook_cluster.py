@@ -8,7 +8,6 @@ from typing import Any, Self
 
 from node.access.rules import Credential
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
-from node.protocol.levels import FINAL, HIGHEST, Levels
 from node.protocol.model.ids import NodeId, RefName
 from node.protocol.model.names import RepositoryName
 from node.protocol.model.register import preferred
@@ -22,11 +21,9 @@ ADA, BOB, EVE = (Credential.of(f"{name}-all") for name in ("ada", "bob", "eve"))
 
 
 class HookCluster(InProcessCluster):
-    def __init__(self, level: int = HIGHEST, **settings: Any) -> None:
+    def __init__(self, **settings: Any) -> None:
         super().__init__(access="tokens", hook_targets=(TARGET,), **settings)
         self._tips = Counter[tuple[str, str]]()
-        for box in self.boxes.values() if level < HIGHEST else ():
-            box.journal.levels.current = Levels(level, level, level, level)
 
     async def __aenter__(self) -> Self:
         await super().__aenter__()
@@ -68,10 +65,6 @@ class HookCluster(InProcessCluster):
                     RepositoryName.parse(name), by=ADA, head=None, key=None
                 )
             )
-
-    async def finalize(self) -> None:
-        for box in self.boxes.values():
-            box.journal.levels.current = FINAL
 
     async def rename(self, old: str, new: str, *, keep_access: bool = False) -> None:
         name = await self._resolved(old)

@@ -115,27 +115,3 @@ async def test_a_departure_names_the_part_of_a_hook_that_survives():
             "the webhook ci to https://ci.example.org, for bob/*; it survives for acme/web, acme/*"
         )
         assert (await effects(world, "bob"))[text] == "stops"
-
-
-@simulated
-async def test_at_level_3_a_handover_resumes_only_the_hooks_whose_creator_had_the_right():
-    async with HookCluster(level=3) as world:
-        await world.make("eve/web", "eve/shared")
-        await world.edit({"eve/shared": {"grants": {"bob": "read"}}})
-        await world.edit(
-            {
-                "hook:old": HOOK | {"repos": ["eve/web"]},
-                "hook:fine": HOOK | {"repos": ["eve/shared"]},
-            }
-        )
-        await world.edit({"bob": {"disabled": True}})
-        assert any(
-            "adopt old" in text and "finalized" in text for text in await effects(world, "bob")
-        )
-        await world.service.offboarding.settle(
-            OPERATOR, OffboardingRequest("bob", False, False, "ada"), ""
-        )
-        await world.move("eve/web", ["private"])
-        await world.move("eve/shared", ["shared"])
-        await world.settle()
-        assert pushed(world) == ["shared"]

@@ -391,13 +391,6 @@ async def test_adding_a_mirror_under_a_taken_name_changes_nothing():
 
 
 @simulated
-async def test_a_user_name_in_the_url_needs_level_7():
-    async with MirrorCluster(level=6) as cluster:
-        with pytest.raises(RecordRefused, match="level 7"):
-            await cluster.mirror(url=WEB.replace("//", "//bob@"))
-
-
-@simulated
 async def test_a_revoked_token_is_tried_rarely_and_a_new_one_at_once():
     async with MirrorCluster() as cluster:
         await cluster.mirrored(main=1)
@@ -791,13 +784,6 @@ async def test_mirrors_and_webhooks_share_only_their_names():
             await cluster.service.mirrors.remove(BOB, "ci")
         with pytest.raises(HookExists, match="push mirror"):
             await cluster.hook("bob/web", name="copy")
-
-
-@simulated
-async def test_a_mirror_needs_level_6():
-    async with MirrorCluster(level=5) as cluster:
-        with pytest.raises(RecordRefused, match="level 6"):
-            await cluster.mirror()
 
 
 @simulated

@@ -229,14 +229,14 @@ async def test_a_hook_that_is_limited_to_refs_reports_no_other_push():
 
 
 @simulated
-async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_rights():
-    async with HookCluster(level=3, trash_days=7) as world:
+async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_rights(monkeypatch):
+    monkeypatch.setattr(hook_upkeep, "PAGE", 0)  # holds the migration back
+    async with HookCluster(trash_days=7) as world:
         await world.make("eve/web", "eve/lost", "eve/read", "eve/gone")
         for name in ("web", "lost", "read", "gone"):
             await world.edit({f"eve/{name}": {"grants": {"bob": "admin"}}})
             await world.hook(f"eve/{name}", name=name)
-        with pytest.raises(RecordRefused, match="needs cluster level 4"):
-            await world.service.hooks.add(BOB, "new", URL, ["bob/*"], refs=("refs/heads/main",))
+            await world.edit({f"hook:{name}": {"owned": None}})
         await world.edit(
             {"eve/lost": {"grants": {"bob": None}}, "eve/read": {"grants": {"bob": "read"}}}
         )
@@ -247,7 +247,7 @@ async def test_the_migration_keeps_secrets_and_cursors_and_gives_no_hook_more_ri
         delivery = world[A].runtime.hooks.delivery
         assert {hook.owned for hook in before.values()} == {None}
 
-        await world.finalize()
+        monkeypatch.undo()
         await world.settle(10)
         after = dict(world.service.access.state.hooks)
         assert [name for name, hook in after.items() if hook.owned] == ["hook:web"]

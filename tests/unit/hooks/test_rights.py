@@ -4,7 +4,6 @@ import asyncio
 from typing import Any
 
 import pytest
-from msgspec import structs
 from structlog.testing import capture_logs
 
 from node.access.edit import HookAbsent, HookExists
@@ -13,6 +12,7 @@ from node.access.records import RecordRefused, as_json
 from node.access.rules import Credential
 from node.hooks.delivery import Superseded
 from node.ports.errors import AccessRefused, Busy
+from node.service.hooks import upkeep
 from tests.support.fakes.hooks import HANGS
 from tests.support.in_process.runtime import OPERATOR, A, B, C, InProcessCluster, simulated
 from tests.unit.hooks.hook_cluster import ADA, BOB, EVE, TARGET, URL, HookCluster
@@ -115,14 +115,15 @@ async def test_hooks_are_limited_per_pattern_and_concurrent_test_deliveries_per_
     "patch", [{"eve/web": {"grants": {"bob": None}}}, {"bob": {"disabled": True}}, {"bob": None}]
 )
 @simulated
-async def test_a_hook_of_level_3_receives_nothing_once_its_creator_loses_read_access(
+async def test_an_unowned_hook_receives_nothing_once_its_creator_loses_read_access(
     patch: dict[str, Any],
 ) -> None:
     """Events that were already pending are not delivered either."""
-    async with HookCluster(level=3) as world:
+    async with HookCluster() as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
+        await world.edit({"hook:ci": {"owned": False}})
         world.receiver.status = lambda posted: 503
         await world.move("eve/web")
         await world.settle()
@@ -184,13 +185,17 @@ async def test_stale_access_records_do_not_leak_events_of_a_recreated_repository
 
 
 @simulated
-async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor() -> None:
+async def test_access_to_a_recreated_repository_does_not_expose_events_of_its_predecessor(
+    monkeypatch,
+) -> None:
     """An event of the deleted repository is still pending when the sender loads the access records
-    of the new repository."""
-    async with HookCluster(level=3) as world:
+    of the new repository. The hook is not migrated yet, so its record ignores the deletion."""
+    monkeypatch.setattr(upkeep, "PAGE", 0)  # holds the migration back
+    async with HookCluster(trash_days=0) as world:
         await world.make("eve/web")
         await world.edit({"eve/web": {"grants": {"bob": "admin"}}})
         await world.hook("eve/web")
+        await world.edit({"hook:ci": {"owned": None}})
         await world.edit({"eve/web": {"grants": {"bob": None}}})
         pushed = await world.move("eve/web", ["secret"])
         await world.drop("eve/web")
@@ -245,20 +250,6 @@ async def test_a_hook_can_be_added_through_a_node_that_has_never_heard_of_a_dead
         await world.settle()
         await world.hook("bob/*")
         assert [each.name for each in await world.service.hooks.states(BOB)] == ["ci"]
-
-
-@simulated
-async def test_adding_a_hook_at_level_1_requires_hook_support_on_every_node() -> None:
-    async with HookCluster(level=1) as world:
-        await world[C].crash()
-        await world.hook("bob/*")  # the crashed node reported its version earlier
-        pongs = world[A].runtime.cluster.peers.pongs
-        pongs[C] = structs.replace(pongs[C], version="")
-        with pytest.raises(RecordRefused, match="start or upgrade node-3"):
-            await world.hook("bob/*", name="next")
-        with pytest.raises(RecordRefused, match="start or upgrade node-3"):
-            await world.edit({"hook:next": {"url": URL, "repos": ["*"], "by": "ada", "since": 1}})
-        await world.service.hooks.remove(BOB, "ci")
 
 
 @simulated

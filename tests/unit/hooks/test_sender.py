@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from node.hooks import backlog, cursor_log
+from node.hooks import backlog
 from node.hooks.sender import AT_ONCE
 from node.protocol.messages import HookCursors
 from tests.support.fakes.hooks import HANGS
@@ -16,10 +16,9 @@ FEW = MANY[:9]
 """Every node is the sender of at least one of these."""
 
 
-@pytest.mark.parametrize("level", [3, 4])
 @simulated
-async def test_another_node_takes_over_when_the_sender_dies(level: int) -> None:
-    async with HookCluster(level) as world:
+async def test_another_node_takes_over_when_the_sender_dies() -> None:
+    async with HookCluster() as world:
         await world.make("bob/web")
         await world.hook("bob/*")
         first = world.sender("bob/web")
@@ -73,15 +72,12 @@ async def test_another_node_delivers_the_events_if_the_sender_is_partitioned() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("level", "lost", "repeated"), [(3, 1, False), (4, 0, False), (4, 1, False), (4, 3, True)]
-)
+@pytest.mark.parametrize(("lost", "repeated"), [(0, False), (1, False), (3, True)])
 @simulated
 async def test_events_are_repeated_only_if_several_nodes_forget_what_was_delivered(
-    level: int, lost: int, repeated: bool, monkeypatch: pytest.MonkeyPatch
+    lost: int, repeated: bool
 ) -> None:
-    monkeypatch.setattr(cursor_log, "PAGE", 2)
-    async with HookCluster(level) as world:
+    async with HookCluster() as world:
         await world.hook("bob/*")
         await world.make(*FEW)
         for name in FEW:
