@@ -3,9 +3,10 @@
 
 import time
 
+from cachetools import FIFOCache
+
 from api.problems import problem
 from node.access.actors import Actor
-from node.common.bounded_dict import BoundedDict
 from node.config import Config
 
 BURST_S = 10.0
@@ -19,7 +20,7 @@ class TokenBuckets:
     """One token bucket for each of the most recent clients."""
 
     def __init__(self) -> None:
-        self._clients = BoundedDict[str, tuple[float, float]](CLIENTS_MAX)
+        self._clients = FIFOCache[str, tuple[float, float]](CLIENTS_MAX)
         """Each client's remaining tokens, and the time at which they were counted."""
 
     def consume(self, client: str, per_s: float, burst: float) -> bool:

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple, TypeVar
 from urllib.parse import quote, urlencode
 
 import msgspec
+from cachetools import FIFOCache
 from starlette.requests import Request
 from starlette.responses import Response, StreamingResponse
 
@@ -31,7 +32,6 @@ from node.access.protection.protect import Rule, rules_of
 from node.access.records import RepositoryRecord
 from node.access.rules import ANONYMOUS, Right
 from node.access.state import AccessState
-from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.platform.capacity import Capacity
 from node.common.tasks import offloaded
@@ -108,7 +108,7 @@ class Backend:
         self.queries = ConcurrencyLimiter(
             "GraphQL queries", at_once=8, at_once_each=2, waiting=512, wait_s=10.0, each="client"
         )
-        self.numbers = BoundedDict[str, RepoId](NUMBERS_MAX)
+        self.numbers = FIFOCache[str, RepoId](NUMBERS_MAX)
         """A cache from numeric ID to repository.
         It contains the IDs in this node's recent responses."""
         self._budget = Budget(BODY_BYTES_MAX, waiting_max=128)

@@ -10,8 +10,9 @@ but guarantees nothing.
 
 from dataclasses import dataclass
 
+from cachetools import FIFOCache
+
 from api.problems import problem
-from node.common.bounded_dict import BoundedDict
 from node.protocol.consensus.outcome import Outcome
 from node.protocol.model.change import ChangeKind
 from node.protocol.model.ids import RefName, RepoId
@@ -34,7 +35,7 @@ class KeyMemory:
     """Recently used keys; the oldest is forgotten first."""
 
     def __init__(self, keys_max: int = KEYS_MAX) -> None:
-        self._contents = BoundedDict[str, Content](keys_max)
+        self._contents = FIFOCache[str, Content](keys_max)
 
     def check(self, key: str | None, content: Content) -> None:
         """Raises ``Problem`` (422) if this node has already seen ``key`` in a request with

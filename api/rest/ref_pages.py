@@ -3,7 +3,8 @@
 import asyncio
 from bisect import bisect_right
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.outpost_refs import visible
 from node.protocol.model.register import Register
@@ -21,7 +22,7 @@ class RefPages:
     listing quadratic."""
 
     def __init__(self) -> None:
-        self._orders = BoundedDict[RepoId, tuple[Position, list[RefName]]](ORDERS_MAX)
+        self._orders = FIFOCache[RepoId, tuple[Position, list[RefName]]](ORDERS_MAX)
 
     async def names_after(self, register: Register, after: str, count: int) -> list[RefName]:
         """Returns the first ``count`` visible names that sort after ``after``."""

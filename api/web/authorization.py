@@ -7,6 +7,8 @@ Only this authorizer accepts the session cookie.
 import asyncio
 from time import monotonic
 
+from cachetools import FIFOCache
+
 from api.authorization import EVERYBODY, On, authorizations, client_of, note, secret_of
 from api.freshness import freshness_of
 from api.incomplete import require_complete
@@ -19,7 +21,6 @@ from api.web.addresses import Address
 from api.web.page_request import NotFound, PageRequest
 from api.web.pushes import pushes
 from node.access.rules import ANONYMOUS, CLUSTER, SELF, Credential, Right, Ruling
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import AccessRefused, ReadUnavailable
 from node.protocol.model.names import BadRepositoryName, RepositoryName
 from node.service.read.reads import Consistency
@@ -32,7 +33,7 @@ WATCHING_S = 60.0
 """An operator's visits to the cluster page are logged only once per interval, because that page
 reloads every 2 s."""
 
-Watchers = BoundedDict[tuple[str, str], float]
+Watchers = FIFOCache[tuple[str, str], float]
 """Maps an operator's name and address to the time of the last logged visit."""
 
 

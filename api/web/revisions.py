@@ -5,8 +5,9 @@ import heapq
 import re
 from dataclasses import dataclass
 
+from cachetools import FIFOCache
+
 from node.access.protection.shown_refs import ShownRefs
-from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import Position, RefName, RepoId
 from node.protocol.model.names import HIDDEN_PREFIX
 from node.protocol.model.register import Register
@@ -27,7 +28,7 @@ _SHORT = re.compile("[0-9a-fA-F]{7,63}")
 """An abbreviated id.
 Shorter ids could be guessed, which would expose commits that a force push has removed."""
 
-_menus = BoundedDict[tuple[RepoId, Position], list[str]](64)
+_menus = FIFOCache[tuple[RepoId, Position], list[str]](64)
 
 
 @dataclass(frozen=True, slots=True)

@@ -46,7 +46,7 @@ from node.access.terms import (
 )
 from node.catalog.index import Changes, FrozenIndex
 from node.catalog.repositories import LIST_PREFIXES, Lists, is_access_tag, stays_on_disk
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.protocol.levels import HIGHEST
 from node.protocol.model.ids import Oid, RefName
 from node.protocol.model.refs import RefTable

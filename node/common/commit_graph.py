@@ -10,7 +10,7 @@ import re
 import stat
 from pathlib import Path
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 
 GRAPHS = "objects/info/commit-graphs"

@@ -17,11 +17,12 @@ queue it too.
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
 
+from cachetools import FIFOCache
+
 from node.access.hooks import hook_rights
 from node.access.hooks.hooks import PREFIX, Hook
 from node.access.hooks.mirrors import has_mirrors
 from node.access.records import tag_of
-from node.common.bounded_dict import BoundedDict
 from node.hooks.backlog import id_of
 from node.hooks.backlogs import EXAMINED_MAX, Backlogs, hook_of
 from node.hooks.cursors import Cursors
@@ -69,7 +70,7 @@ class Follower:
         self._tags: RefTable | None = None
         self._unreadable = False
         """Whether some changes were read while a record, which may be a hook, was unreadable."""
-        self._asked = BoundedDict[CursorKey, int](EXAMINED_MAX)
+        self._asked = FIFOCache[CursorKey, int](EXAMINED_MAX)
         """The versions that peers are waiting for."""
         self._scanned: int | None = None
         """The last sequence number that the running scan has read."""

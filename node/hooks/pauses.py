@@ -8,7 +8,8 @@ pause costs one request.
 from collections.abc import Iterable
 from http import HTTPStatus
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.hooks import RETRY_AFTER_S_MAX, Reception
 from node.protocol.messages import HookPause
 from node.protocol.model.times import AGREE_MS
@@ -20,7 +21,7 @@ class Pauses:
     """The latest pause that any node has reported, by hook ID."""
 
     def __init__(self) -> None:
-        self._pauses = BoundedDict[str, HookPause](PAUSES_MAX)
+        self._pauses = FIFOCache[str, HookPause](PAUSES_MAX)
 
     def reason(self, hook: str, now_ms: int) -> str:
         """Returns why the receiver has paused the hook, or an empty string."""

@@ -13,7 +13,8 @@ from dataclasses import dataclass
 from functools import partial
 from ipaddress import ip_address
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.net.lookups import Addresses, Lookups
 
 NAMES_MAX = 1024
@@ -46,7 +47,7 @@ class AddressCache:
         self._lookups = lookups
         self._refresh_s = refresh_s
         self._lock = threading.RLock()
-        self._names: BoundedDict[str, _Name] = BoundedDict(NAMES_MAX)
+        self._names: FIFOCache[str, _Name] = FIFOCache(NAMES_MAX)
 
     def known(self, host: str) -> Addresses:
         """Returns the last good addresses, if any, and refreshes old ones in the background."""

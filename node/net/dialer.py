@@ -18,9 +18,9 @@ from weakref import WeakKeyDictionary
 
 import aiohttp
 from aiohttp.connector import Connection
+from cachetools import FIFOCache
 from yarl import URL
 
-from node.common.bounded_dict import BoundedDict
 from node.net.bulk.client import BulkConnector
 from node.net.bulk.piece_size import BYTES_MAX
 from node.net.connection_watch import FIRST_S, ConnectionWatch
@@ -37,8 +37,8 @@ class Dialer:
         self.first_s = first_s
         """The value of ``ConnectionWatch.first_s`` for a request that can be repeated."""
         self.hints = hints
-        self._doubted_at: BoundedDict[tuple[str | None, int | None], float]
-        self._doubted_at = BoundedDict(SERVERS_MAX)
+        self._doubted_at: FIFOCache[tuple[str | None, int | None], float]
+        self._doubted_at = FIFOCache(SERVERS_MAX)
 
     def pool(
         self,

@@ -3,7 +3,8 @@
 import asyncio
 from collections.abc import Iterable
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import LRUCache
+
 from node.outposts.carrier import Carrier
 from node.outposts.decisions import Ends, Verdict, compare
 from node.ports.objects import ObjectStore
@@ -21,16 +22,15 @@ class Verdicts:
     def __init__(self, store: ObjectStore, carrier: Carrier) -> None:
         self._store = store
         self._carrier = carrier
-        self._facts = BoundedDict[tuple[Oid, Oid], bool](FACTS_MAX)
+        self._facts = LRUCache[tuple[Oid, Oid], bool](FACTS_MAX)
 
     def contains(self, commit: Oid, ancestor: Oid) -> bool:
         """Returns a cached ancestry result.
         Valid only for the refs returned by the latest ``select`` call."""
         try:
-            self._facts.move_to_end((commit, ancestor))
+            return self._facts[commit, ancestor]
         except KeyError:
             raise _NotCached(commit, ancestor) from None
-        return self._facts[commit, ancestor]
 
     async def _verdict(self, ends: Ends, ref: RefName) -> Verdict | None:
         """Returns the verdict, or ``None`` if the outpost must keep its value.

@@ -11,11 +11,11 @@ from collections.abc import Collection
 from dataclasses import replace
 
 import structlog
+from cachetools import FIFOCache
 
 from node.catalog.index import Kind
 from node.catalog.repositories import Outpost, key_of
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.outposts.reconciler import CutOff, Reconciler, ReconcilerServices
 from node.ports.errors import NodeError, ReadUnavailable
@@ -57,7 +57,7 @@ class Scheduler:
         self._running: set[RepoId] = set()
         self._pauses: dict[RepoId, tuple[float, float]] = {}
         """Maps each failed outpost to the time of its next retry and its current backoff limit."""
-        self._reconcilers = BoundedDict[RepoId, Reconciler](KEPT_MAX)
+        self._reconcilers = FIFOCache[RepoId, Reconciler](KEPT_MAX)
         self._read = 0, 0
         """The journal's incarnation, and the sequence number up to which it has been read."""
 

@@ -13,10 +13,11 @@ import asyncio
 from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Mapping
 from typing import Protocol
 
+from cachetools import FIFOCache
+
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.index import Index, Kind, changes_between
 from node.catalog.repositories import Listing, Lists, Resolved, key_of, requested_name
-from node.common.bounded_dict import BoundedDict
 from node.peers.nodes import Nodes
 from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.protocol.model.ids import NodeId, RefName, RepoId
@@ -62,7 +63,7 @@ class Catalog:
         self._nodes = nodes
         self._source: Source | None = None
         self._subscribers: tuple[Callable[[Collection[RefName]], None], ...] = ()
-        self._offsets = BoundedDict[int, str](OFFSETS_MAX)
+        self._offsets = FIFOCache[int, str](OFFSETS_MAX)
 
     def subscribe(
         self, source: Source, *subscribers: Callable[[Collection[RefName]], None]

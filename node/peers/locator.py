@@ -10,7 +10,8 @@ from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Collection, Iterable, Iterator, Sequence
 from hashlib import sha256
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.config import Config
 from node.peers.catalog import Catalog
 from node.peers.nodes import Nodes
@@ -29,7 +30,7 @@ class Locator:
 
     def __init__(self, config: Config, peers: Peers, nodes: Nodes, catalog: Catalog) -> None:
         self._answer: Callable[[Locate], Awaitable[Locations]] | None = None
-        self.known = BoundedDict[RepoId, VoterSet](KNOWN_MAX)
+        self.known = FIFOCache[RepoId, VoterSet](KNOWN_MAX)
         """The newest known voters of each repository. They may be outdated."""
         self.pins = Counter[RepoId]()
         self._config = config

@@ -16,8 +16,9 @@ from contextlib import suppress
 from contextvars import ContextVar
 from typing import Self
 
+from cachetools import FIFOCache
+
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.common.waiters import Waiters
 from node.config import Config
 from node.ports.errors import NoMajority
@@ -88,7 +89,7 @@ class Outages:
         self._peers = frozenset(peers)
         self._missing_since = dict.fromkeys(peers, clock.now())
         self._waiters = Waiters()
-        self._given_up_at = BoundedDict[frozenset[NodeId], float](GIVEN_UP_MAX)
+        self._given_up_at = FIFOCache[frozenset[NodeId], float](GIVEN_UP_MAX)
         """When a request last gave up on these voters. They may answer only heartbeats."""
 
     def fit_to(self, connections_max: int) -> None:

@@ -25,7 +25,8 @@ import math
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass, field, replace
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.errors import PeerUnreachable
 from node.ports.system import Clock
 from node.ports.transport import MessageSink, TaggedMessage, Transport
@@ -65,7 +66,7 @@ class _Route:
     in_flight: dict[str, tuple[float, TaggedMessage]] = field(default_factory=dict)
     """Unanswered requests sent only through the broker, oldest first, each with the time by which
     it should have arrived. Bounded by ``Router.forget``."""
-    arrived_by: BoundedDict[str, int] = field(default_factory=lambda: BoundedDict(TRACKED_MAX))
+    arrived_by: FIFOCache[str, int] = field(default_factory=lambda: FIFOCache(TRACKED_MAX))
 
 
 class Router:

@@ -1,8 +1,9 @@
 """The latest alarm of each repository, for /health."""
 
+from cachetools import FIFOCache
+
 from node.catalog.references import reference_in
 from node.catalog.repositories import Lists
-from node.common.bounded_dict import BoundedDict
 from node.protocol.model.ids import RepoId
 from node.protocol.model.reasons import reworded
 
@@ -11,17 +12,16 @@ ALARMS_MAX = 1000
 
 class Alarms:
     def __init__(self) -> None:
-        self._reasons = BoundedDict[RepoId, str](ALARMS_MAX)
+        self._reasons = FIFOCache[RepoId, str](ALARMS_MAX)
 
     def __len__(self) -> int:
         return len(self._reasons)
 
     def record(self, repository: RepoId, reason: str) -> None:
         """Records a repository's alarm. An empty reason clears it."""
+        self._reasons.pop(repository, None)  # the newest alarm must come last
         if reason:
             self._reasons[repository] = reason
-        else:
-            self._reasons.pop(repository, None)
 
     def withdraw(self, repository: RepoId, reason: str) -> None:
         """Clears the repository's alarm only if the alarm still has this reason."""
@@ -29,7 +29,7 @@ class Alarms:
             del self._reasons[repository]
 
     def newest_first(self) -> list[tuple[RepoId, str]]:
-        return [(repository, str(reason)) for repository, reason in reversed(self._reasons.items())]
+        return [(repository, str(reason)) for repository, reason in self._reasons.items()][::-1]
 
     async def leave(self, reason: str) -> None:
         """Clears all alarms, since rejoining restores every replica (R4).
@@ -43,5 +43,6 @@ class Alarms:
         """A description of the latest alarm, or "" if there is none."""
         if not self._reasons:
             return ""
-        repository, reason = next(reversed(self._reasons.items()))
+        *_, repository = self._reasons
+        reason = self._reasons[repository]
         return reworded(reason, f"alarm on {reference_in(lists, repository)}: {reason}")

@@ -3,7 +3,8 @@ disk. ``maintenance/repair/read_repair.py`` consumes the queue."""
 
 import asyncio
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.protocol.model.ids import RepoId
 from node.protocol.model.register import Register
 
@@ -14,7 +15,7 @@ A later access or scrub finds that damage again."""
 
 class DamageSigns:
     def __init__(self) -> None:
-        self._signs = BoundedDict[tuple[RepoId, str], Register](SIGNS_MAX)
+        self._signs = FIFOCache[tuple[RepoId, str], Register](SIGNS_MAX)
         self._came = asyncio.Event()
 
     def add(self, register: Register, sign: str) -> None:
@@ -27,5 +28,5 @@ class DamageSigns:
         while not self._signs:
             self._came.clear()
             await self._came.wait()
-        (_, sign), register = self._signs.popitem(last=False)
+        (_, sign), register = self._signs.popitem()
         return register, sign

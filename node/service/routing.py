@@ -14,9 +14,10 @@ from dataclasses import dataclass, field
 from hashlib import sha256
 from typing import Self
 
+from cachetools import FIFOCache
+
 from node.access.credentials.signed import Form
 from node.access.records import ACCESS_REPOSITORY
-from node.common.bounded_dict import BoundedDict
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.peers.fencing import Fence
 from node.peers.heartbeats import STALLED_S
@@ -97,7 +98,7 @@ class NodeRouting:
         self._writes = writes
         self._disk = disk
         self._degradation = degradation
-        self._used = BoundedDict[str, None](USED_MAX)
+        self._used = FIFOCache[str, None](USED_MAX)
 
     async def pin(self, repository: RepoId, *, read: bool = False) -> bool:
         """Pins the repository if this node serves it, and returns whether it did. If ``read`` is

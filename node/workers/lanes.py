@@ -16,7 +16,8 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Any
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.common.concurrency_limiter import ConcurrencyLimiter
 from node.common.counts import Load
 from node.common.platform.capacity import Capacity
@@ -79,7 +80,7 @@ class Lanes:
             limit_s=anonymous_wait_s,
             each="node",
         )
-        self.slow_kinds = BoundedDict[tuple[str, RepoId], bool](KINDS_MAX)
+        self.slow_kinds = FIFOCache[tuple[str, RepoId], bool](KINDS_MAX)
         self.waited_s = dict.fromkeys(("quick", "long", "anonymous"), 0.0)
         """The total time that jobs have waited for each lane."""
 

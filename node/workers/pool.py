@@ -17,7 +17,7 @@ from typing import Any, NamedTuple, cast
 
 import msgspec
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.common.platform.capacity import Capacity
 from node.common.platform.interpreter import REINSTALL
 from node.common.tasks import Tasks

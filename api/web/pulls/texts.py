@@ -13,7 +13,7 @@ from markupsafe import Markup
 from api.web.contents import run_job
 from api.web.page_request import PageRequest
 from api.web.revisions import Rev
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.ports.errors import Busy
 from node.workers.html.comments_job import CommentsJob
 from node.workers.links import Links

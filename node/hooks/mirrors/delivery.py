@@ -17,6 +17,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 
+from cachetools import FIFOCache
 from msgspec import json, structs
 
 from node.access.hooks import hook_rights
@@ -26,7 +27,6 @@ from node.access.protection.short_names import branches_hidden_by
 from node.access.protection.shown_refs import ShownRefs
 from node.access.rules import Ruling
 from node.catalog.restoration import awaits_takeover, held_back
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all, offloaded
 from node.crypto.hook_keys import decrypt_secret, encrypt_secret
 from node.hooks.backlog import id_of
@@ -133,9 +133,9 @@ class MirrorDelivery:
         self._edges = edges
         self._reader = Reader(env, cluster)
         self._download: Download | None = None
-        self._progress = BoundedDict[tuple[str, RepoId, int, int], MirrorProgress](REMEMBERED_MAX)
+        self._progress = FIFOCache[tuple[str, RepoId, int, int], MirrorProgress](REMEMBERED_MAX)
         """By mirror, repository, cursor, and the version of the repository's last deletion."""
-        self._failures = BoundedDict[tuple[str, RepoId], tuple[object, Failures]](REMEMBERED_MAX)
+        self._failures = FIFOCache[tuple[str, RepoId], tuple[object, Failures]](REMEMBERED_MAX)
 
     def read_files_with(self, download: Download) -> None:
         """Sets the source of large files, which belongs to a higher layer."""

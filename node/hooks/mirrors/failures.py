@@ -21,7 +21,8 @@ from http import HTTPStatus
 from math import inf
 from os.path import commonprefix
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.mirrors import MirrorFailed, RefWrite
 from node.protocol.model.ids import ZERO_OID, Digest, Oid
 
@@ -99,7 +100,7 @@ class FailedFile:
 class Failures:
     def __init__(self) -> None:
         self.refs: dict[str, FailedRef] = {}
-        self.files = BoundedDict[Digest, FailedFile](FILES_MAX)
+        self.files = FIFOCache[Digest, FailedFile](FILES_MAX)
         self._pushes_full_at = -inf
         self._bytes_full_at = -inf
         """Each budget is kept as the time at which it is full again."""

@@ -10,9 +10,9 @@ from collections.abc import Set as AbstractSet
 from enum import Enum
 
 import structlog
+from cachetools import FIFOCache
 
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import NodeError, RepositoryAbsent
 from node.ports.objects import ObjectStore
 from node.protocol.model.ids import RepoId
@@ -42,7 +42,7 @@ class Indexes:
     def __init__(self, env: Environment, store: ObjectStore) -> None:
         self._env = env
         self._store = store
-        self._failed = BoundedDict[tuple[RepoId, Index], tuple[float, float]](FAILED_MAX)
+        self._failed = FIFOCache[tuple[RepoId, Index], tuple[float, float]](FAILED_MAX)
         """The time of the next attempt, and the pause before it."""
         self._making: dict[RepoId, asyncio.Timeout] = {}
 

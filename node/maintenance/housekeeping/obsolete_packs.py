@@ -8,8 +8,8 @@ import asyncio
 from collections.abc import Callable, Iterable
 
 import structlog
+from cachetools import FIFOCache
 
-from node.common.bounded_dict import BoundedDict
 from node.maintenance.housekeeping.indexes import Index, Indexes
 from node.ports.errors import DiskFailed, NodeError
 from node.ports.packing import ObsoletePacks
@@ -56,10 +56,10 @@ class ObsoletePackRemoval:
         self._obsolete_packs = obsolete_packs
         self.indexes = Indexes(env, storage.store)
         self._keep_s = env.config.replaced_packs_keep_s
-        self._collected_go_at = BoundedDict[RepoId, float](REPOSITORIES_MAX)
+        self._collected_go_at = FIFOCache[RepoId, float](REPOSITORIES_MAX)
         """For each repository, the deadline for deleting collected packs (K3).
         The build of an index is aborted at this deadline."""
-        self._hidden_at = BoundedDict[RepoId, dict[str, float]](REPOSITORIES_MAX)
+        self._hidden_at = FIFOCache[RepoId, dict[str, float]](REPOSITORIES_MAX)
         """When this process hid each pack, by the monotonic clock.
         A jump of the wall clock falsifies the files' ages."""
 

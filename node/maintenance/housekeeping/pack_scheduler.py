@@ -15,9 +15,9 @@ from dataclasses import dataclass
 from typing import Protocol
 
 import structlog
+from cachetools import FIFOCache
 
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.common.counts import Load
 from node.common.tasks import Tasks
 from node.maintenance.housekeeping.fork_cleanup import ForkCleanup, parent_of
@@ -111,17 +111,17 @@ class PackScheduler:
         self._removal: ObsoletePackRemoval | None = None
         if obsolete_packs:
             self._removal = ObsoletePackRemoval(env, storage, report, replicas, obsolete_packs)
-        self._plans = BoundedDict[RepoId, _Plan](PLANS_MAX)
-        self._collections = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        self._plans = FIFOCache[RepoId, _Plan](PLANS_MAX)
+        self._collections = FIFOCache[RepoId, _Plan](PLANS_MAX)
         """The planned garbage collections of marked repositories."""
-        self._suggested = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        self._suggested = FIFOCache[RepoId, _Plan](PLANS_MAX)
         """Candidates for garbage collection.
         These have the lowest priority, because a thorough scrub can suggest thousands."""
-        self._forks = BoundedDict[RepoId, _Plan](PLANS_MAX)
+        self._forks = FIFOCache[RepoId, _Plan](PLANS_MAX)
         """The forks that are yet to be checked."""
         self._collected: set[RepoId] = set()
         """Collected repositories whose small packs may still be in the journal's files."""
-        self._obsolete_at = BoundedDict[RepoId, float](PLANS_MAX)
+        self._obsolete_at = FIFOCache[RepoId, float](PLANS_MAX)
         self._rounds: set[RepoId] = set()
         self._receiving: list[Stage] = []
         self._working = False
@@ -321,9 +321,7 @@ class PackScheduler:
             self._working = True
             self._tasks.spawn(self._work(*due))
 
-    async def _work(
-        self, plans: BoundedDict[RepoId, _Plan], repository: RepoId, plan: _Plan
-    ) -> None:
+    async def _work(self, plans: FIFOCache[RepoId, _Plan], repository: RepoId, plan: _Plan) -> None:
         done = False
         joins = plans is self._plans
         try:
@@ -386,8 +384,8 @@ class PackScheduler:
 
 
 def _first(
-    due_at: float, *kinds: BoundedDict[RepoId, _Plan]
-) -> tuple[BoundedDict[RepoId, _Plan], RepoId, _Plan] | None:
+    due_at: float, *kinds: FIFOCache[RepoId, _Plan]
+) -> tuple[FIFOCache[RepoId, _Plan], RepoId, _Plan] | None:
     due = (
         (plans, repository, plan)
         for plans in kinds

@@ -7,13 +7,13 @@ verifies its predecessor.
 
 import asyncio
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, MutableMapping, Sequence
 from contextlib import suppress
 
 import structlog
+from cachetools import FIFOCache
 
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.maintenance.repair.sources import (
     HISTORY_PAGE,
     Unrepaired,
@@ -43,7 +43,7 @@ RETRY = Backoff(1.0, 30.0)
 """The pause after a failed download round.
 It doubles up to a low cap, because the missing history is under-replicated."""
 
-KnownVoters = dict[RepoId, tuple[Position, VoterSet]]
+KnownVoters = MutableMapping[RepoId, tuple[Position, VoterSet]]
 """The voters at the position where each download stands.
 Finding them again would read all later history."""
 
@@ -69,7 +69,7 @@ class Backfill:
         self._complete = False
         self._unfinished = False
         """Whether a repository has used up its turn, and needs another."""
-        self._known: KnownVoters = BoundedDict(REMEMBERED_MAX)
+        self._known: KnownVoters = FIFOCache(REMEMBERED_MAX)
 
     @property
     def complete(self) -> bool:

@@ -18,8 +18,8 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 
 import structlog
+from cachetools import FIFOCache
 
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.peers.peers import Peers
 from node.placement.moves.read_replicas import ReadReplicas
@@ -86,7 +86,7 @@ class LagDetector:
         self._replicas = replicas
         self._tasks = tasks
         self._seen: dict[NodeId, _Seen] = {}
-        self._late = BoundedDict[RepoId, tuple[int, float]](LATE_MAX)
+        self._late = FIFOCache[RepoId, tuple[int, float]](LATE_MAX)
         """The repositories that did not catch up in time, each with the missing version and the
         time when the wait began."""
 

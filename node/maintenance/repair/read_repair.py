@@ -26,9 +26,9 @@ from functools import partial
 from weakref import WeakValueDictionary
 
 import structlog
+from cachetools import FIFOCache
 
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all
 from node.maintenance.repair.replica_check import ReplicaChecker
 from node.maintenance.repair.scrub import Scrub
@@ -103,7 +103,7 @@ class Pauses:
         self._clock = clock
         self._backoff = backoff
         self.turn = asyncio.Semaphore(1)
-        self._next = BoundedDict[RepoId, tuple[float, float]](REPOSITORIES_MAX)
+        self._next = FIFOCache[RepoId, tuple[float, float]](REPOSITORIES_MAX)
         """For each repository, the earliest time for the next check, and the length of the current
         pause."""
 
@@ -157,7 +157,7 @@ class ReadRepair:
         self._closed = False
         self._disk = Pauses(clock, DISK_PAUSES)
         self._client = Pauses(clock, CLIENT_PAUSES)
-        self._fresh_to = BoundedDict[RepoId, float](REPOSITORIES_MAX)
+        self._fresh_to = FIFOCache[RepoId, float](REPOSITORIES_MAX)
         """For each repository, the time until which pushes may reuse the last file comparison."""
 
     async def run(self) -> None:

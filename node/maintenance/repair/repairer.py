@@ -23,9 +23,9 @@ from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 import structlog
+from cachetools import FIFOCache
 from msgspec import structs
 
-from node.common.bounded_dict import BoundedDict
 from node.maintenance.repair.files import FileRepair
 from node.maintenance.repair.journal import JournalRepair
 from node.maintenance.repair.replica_check import ReplicaChecker
@@ -115,7 +115,7 @@ class Repair:
         self._rows = JournalRepair(env, storage, cluster, checker)
         self._locks: WeakValueDictionary[RepoId, asyncio.Lock] = WeakValueDictionary()
         self._under_way: dict[RepoId, _Running] = {}
-        self._repair_numbers = BoundedDict[RepoId, int](REPAIR_NUMBERS_MAX)
+        self._repair_numbers = FIFOCache[RepoId, int](REPAIR_NUMBERS_MAX)
         self._count = 0
 
     async def break_off(self) -> None:

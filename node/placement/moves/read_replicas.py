@@ -8,7 +8,8 @@ missing or no longer wanted.
 
 from collections.abc import Sequence
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.config import Config
 from node.placement.moves.handovers import NotMoved
 from node.placement.moves.incoming_copies import IncomingCopies
@@ -34,7 +35,7 @@ class ReadReplicas:
         replicas: Replicas,
         copies: IncomingCopies,
     ) -> None:
-        self.uncreated = BoundedDict[RepoId, None](UNCREATED_MAX)
+        self.uncreated = FIFOCache[RepoId, None](UNCREATED_MAX)
         """Listed repositories that their voters have not created yet.
         Each one is copied when a peer announces it."""
         self._config = config

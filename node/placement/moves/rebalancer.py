@@ -17,11 +17,11 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 import structlog
+from cachetools import FIFOCache
 
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference_in
 from node.common.backoff import Backoff
-from node.common.bounded_dict import BoundedDict
 from node.common.logs import Throttle
 from node.config import Config
 from node.placement.moves.handovers import Backfilling, Handovers
@@ -157,7 +157,7 @@ class Rebalancer:
         self._working: set[RepoId] = set()
         """The families that are being moved.
         A family is a repository and its forks; its members move one at a time."""
-        self._failures = BoundedDict[RepoId, _Failure](4 * QUEUE_MAX)
+        self._failures = FIFOCache[RepoId, _Failure](4 * QUEUE_MAX)
         self._warnings = Throttle("repository not moved")
         self._listed_at = env.clock.now()
         self._access_released: VoterSet | None = None

@@ -10,8 +10,8 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, replace
 
 import structlog
+from cachetools import FIFOCache
 
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import StorageError
 from node.ports.journal import Journal, TransactionRecord
 from node.ports.system import Clock
@@ -71,7 +71,7 @@ class Transactions:
         self._journal = journal
         self._clock = clock
         self._running: dict[TxnId, _Running] = {}
-        self._ballots: BoundedDict[tuple[RepoId, int, int], BallotTimes] = BoundedDict(BALLOTS_MAX)
+        self._ballots: FIFOCache[tuple[RepoId, int, int], BallotTimes] = FIFOCache(BALLOTS_MAX)
         """The times of recent ballots, keyed by repository, round and attempt."""
 
     @property

@@ -22,7 +22,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.common.timeouts import timeout_without_progress
 from node.peers.majority import VotersChanged
 from node.ports.errors import ReadUnavailable, VersionNotReached
@@ -62,7 +63,7 @@ class Settling:
         self._journal = journal
         self._majority = cluster.majority
         self._reader = Reader(env, cluster)
-        self._settled_at: BoundedDict[RepoId, float] = BoundedDict(REPOSITORIES_MAX)
+        self._settled_at: FIFOCache[RepoId, float] = FIFOCache(REPOSITORIES_MAX)
 
     async def fate(self, replica: ReplicaHost, txn: TxnId, base: int, *, may_settle: bool) -> Fate:
         """Determine the outcome of ``txn``, waiting as a read does. Propose "no change" only if

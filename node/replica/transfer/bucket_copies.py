@@ -13,8 +13,8 @@ from collections.abc import AsyncGenerator, Awaitable, Callable, Collection
 from contextlib import aclosing, suppress
 
 import structlog
+from cachetools import FIFOCache
 
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import cancel_all
 from node.ports.errors import BucketFailed, BucketUnavailable, FileRefused
 from node.ports.large_files import Bucket
@@ -40,7 +40,7 @@ class BucketCopies:
         self._copies = copies
         self._listed: Collection[LargeFile] = ()
         """The list of damaged files, as it was last read."""
-        self._unlisted = BoundedDict[LargeFile, None](DAMAGED_MAX)
+        self._unlisted = FIFOCache[LargeFile, None](DAMAGED_MAX)
         """The damaged files that this node has found, and has not yet seen in the list."""
 
     @property

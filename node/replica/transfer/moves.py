@@ -6,7 +6,8 @@ from collections.abc import AsyncGenerator, Callable
 from contextlib import aclosing
 from dataclasses import dataclass
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.system import Clock
 from node.protocol.model.ids import NodeId, RepoId
 from node.protocol.model.lfs import LargeFile
@@ -34,10 +35,10 @@ class Transfers:
 
     def __init__(self, bytes_per_s: float, clock: Clock, transactions: Transactions) -> None:
         self.incoming: dict[RepoId, Incoming] = {}
-        self.needed_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+        self.needed_at = FIFOCache[RepoId, float](REMEMBERED_MAX)
         """When each copy was last needed for a handover.
         A copy that was needed recently is not deleted."""
-        self.unfilled = BoundedDict[RepoId, None](REMEMBERED_MAX)
+        self.unfilled = FIFOCache[RepoId, None](REMEMBERED_MAX)
         """Repositories whose skipped history no node could supply at the last attempt."""
         self.progress = Progress()
         self.followed_regions: frozenset[str] = frozenset()

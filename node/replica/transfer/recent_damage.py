@@ -7,7 +7,8 @@ only the time between the saving and the loading.
 import asyncio
 from contextlib import suppress
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.errors import StorageError
 from node.ports.large_files import FileStore
 from node.ports.system import Clock
@@ -24,7 +25,7 @@ class RecentDamage:
     def __init__(self, clock: Clock, store: FileStore) -> None:
         self._clock = clock
         self._store = store
-        self._found_at = BoundedDict[Digest, float](FILES_MAX)
+        self._found_at = FIFOCache[Digest, float](FILES_MAX)
         self._is_loaded = False
         self._saving = asyncio.Lock()
 

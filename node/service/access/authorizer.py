@@ -28,6 +28,7 @@ from math import isinf
 from urllib.parse import quote, unquote
 
 import structlog
+from cachetools import FIFOCache
 
 from node.access import rules
 from node.access.credentials import logins, operators, sessions
@@ -56,7 +57,6 @@ from node.catalog.repositories import (
     requested_name,
 )
 from node.catalog.repository_edits import DAY_MS
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import LONG_ACCESS_AGE_S
 from node.maintenance.repair.read_repair import ReadRepair
@@ -163,7 +163,7 @@ class Access:
         self._logged: set[str] = set()
         self._failure: NodeError | None = None
         """Why the last query failed."""
-        self.shared = BoundedDict[Oid, tuple[RefName, bytes]](SHARED_MAX)
+        self.shared = FIFOCache[Oid, tuple[RefName, bytes]](SHARED_MAX)
         """Cached blobs by object ID. Each entry also has the name of a tag that pointed to the
         blob."""
         self._catalog = cluster.catalog

@@ -4,8 +4,9 @@ This is all that a request does to record a use."""
 import asyncio
 from datetime import date
 
+from cachetools import FIFOCache
+
 from node.access.credentials.last_use import dated
-from node.common.bounded_dict import BoundedDict
 
 NOTED_MAX = 20_000
 """A credential that is evicted from this cache is merely saved again."""
@@ -20,7 +21,7 @@ class RecentUses:
         """Whether a use was not noted, because too many are unsaved."""
         self.pending = asyncio.Event()
         """Set when ``unsaved`` has grown."""
-        self._noted = BoundedDict[str, int](NOTED_MAX)
+        self._noted = FIFOCache[str, int](NOTED_MAX)
 
     def note(self, credential: str, day: int, ends: date | None = None) -> None:
         self._note(credential, day)

@@ -3,7 +3,8 @@
 import asyncio
 from dataclasses import replace
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
@@ -46,8 +47,8 @@ class DelegatedWrites:
         self._replicas = replicas
         self._disk = disk
         self._tasks = tasks
-        self._answers = BoundedDict[_Attempt, asyncio.Task[Delegated]](REMEMBERED_MAX)
-        self._unused_nonces = BoundedDict[str, None](REMEMBERED_MAX)
+        self._answers = FIFOCache[_Attempt, asyncio.Task[Delegated]](REMEMBERED_MAX)
+        self._unused_nonces = FIFOCache[str, None](REMEMBERED_MAX)
 
     def issue_nonce(self) -> str:
         """Returns a value with which this process takes one request (D7)."""

@@ -12,10 +12,11 @@ from dataclasses import dataclass, replace
 from functools import cache
 from statistics import median
 
+from cachetools import FIFOCache
+
 from node.access.records import ACCESS_REPOSITORY
 from node.catalog.references import reference_in
 from node.catalog.repositories import Event
-from node.common.bounded_dict import BoundedDict
 from node.maintenance.housekeeping.usage import Usage
 from node.ports.journal import Committed, Journal, TransactionRecord
 from node.protocol.consensus.outcome import OutcomeKind
@@ -123,7 +124,7 @@ class NodeOverview:
         self._records = records
         self._disk = disk
         self._usage = usage
-        self._kept = BoundedDict[Committed, list[Push]](KEPT_MAX)
+        self._kept = FIFOCache[Committed, list[Push]](KEPT_MAX)
         self._refreshes: deque[float] = deque(maxlen=REFRESHES_PER_S * PAUSE_S_MAX)
         self._pause_s = PAUSE_S_MIN
 

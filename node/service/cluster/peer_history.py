@@ -6,10 +6,10 @@ from collections.abc import Iterable
 from contextlib import suppress
 
 import structlog
+from cachetools import FIFOCache
 from msgspec import structs
 
 from node.access.records import ACCESS_REPOSITORY
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.config import Config
 from node.maintenance.repair.anti_entropy import AntiEntropy
@@ -88,7 +88,7 @@ class PeerHistory:
         self._records = records
         self._anti_entropy = anti_entropy
         self._tasks = tasks
-        self._being_read = BoundedDict[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
+        self._being_read = FIFOCache[tuple[NodeId, RepoId], Snapshot](SNAPSHOTS_MAX)
         self._expiries: dict[NodeId, asyncio.TimerHandle] = {}
         self._reading: set[NodeId] = set()
         """The peers whose heartbeat replies are waiting for repository summaries to be read."""

@@ -7,8 +7,8 @@ reused, so that a client that polls gets an answer, and cannot keep the bucket b
 import asyncio
 from dataclasses import dataclass
 
-from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
+from node.common.lru_cache import LruCache
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError, ReadUnavailable
 from node.ports.system import Clock

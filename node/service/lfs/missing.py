@@ -15,8 +15,8 @@ from hashlib import sha256
 import structlog
 
 from node.access.records import LOST_FILES_MAX
-from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ANY, ConcurrencyLimiter, owner_in
+from node.common.lru_cache import LruCache
 from node.common.tasks import Tasks
 from node.ports.errors import NodeError
 from node.ports.packing import Repacker

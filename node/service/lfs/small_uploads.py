@@ -16,8 +16,9 @@ from dataclasses import dataclass, field
 from functools import partial
 from hashlib import sha256
 
+from cachetools import FIFOCache
+
 from node.access.rules import Credential, Right
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import FileRefused
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.change import ChangeKind, Request
@@ -58,7 +59,7 @@ class SmallUploads:
         self._writes = writes
         self._access = access
         self._open: dict[_Key, _Group] = {}
-        self._last = BoundedDict[_Key, _Write](CLIENTS_MAX)
+        self._last = FIFOCache[_Key, _Write](CLIENTS_MAX)
 
     async def upload(
         self,

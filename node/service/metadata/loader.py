@@ -6,8 +6,8 @@ from collections.abc import AsyncGenerator, Collection, Mapping, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
 
-from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
+from node.common.lru_cache import LruCache
 from node.common.tasks import offloaded
 from node.ports.errors import FetchFailed
 from node.ports.object_reader import Log

@@ -9,7 +9,8 @@ from collections.abc import Collection, Sequence
 from contextlib import aclosing
 from typing import NamedTuple
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.errors import EditRefused
 from node.protocol.model.ids import ZERO_OID, Oid
 from node.protocol.model.register import Register
@@ -40,7 +41,7 @@ class FormerBases:
 
     def __init__(self, history: HistoryReader) -> None:
         self._history = history
-        self._searches = BoundedDict[object, tuple[int, Sequence[_Write]]](SEARCHES_MAX)
+        self._searches = FIFOCache[object, tuple[int, Sequence[_Write]]](SEARCHES_MAX)
 
     async def hiding(
         self, register: Register, pull: Pull, head: Oid, earlier: Review | None, commits: Commits

@@ -9,12 +9,13 @@ entirely, or one whose name was given again at that moment. The former makes the
 from contextlib import aclosing
 from typing import NamedTuple
 
+from cachetools import FIFOCache
+
 from node.access.actors import Actor
 from node.access.credentials.makers import Made, makers_of
 from node.access.credentials.succession import held
 from node.access.hooks.hooks import OPERATOR
 from node.access.records import keys_of, tag_of, tokens_of
-from node.common.bounded_dict import BoundedDict
 from node.ports.errors import HistorySkipped
 from node.protocol.model.ids import RefName, RepoId
 from node.pulls.edits import joined
@@ -41,7 +42,7 @@ class CredentialMakers:
     def __init__(self, records: RecordHistory, access: Access) -> None:
         self._records = records
         self._access = access
-        self._searches = BoundedDict[object, _Search](SEARCHES_MAX)
+        self._searches = FIFOCache[object, _Search](SEARCHES_MAX)
 
     async def of(self, repository: RepoId, credential: str, since_ms: int) -> Makers:
         """Returns who has made the credentials that have had this name since that time.

@@ -11,8 +11,9 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from contextlib import aclosing
 from typing import NamedTuple
 
+from cachetools import FIFOCache
+
 from node.access.rules import client_of
-from node.common.bounded_dict import BoundedDict
 from node.protocol.model.change import Change, RefUpdate, Request
 from node.protocol.model.ids import ZERO_OID, Oid, RefName
 from node.protocol.model.register import Register
@@ -53,7 +54,7 @@ class Pushers:
     def __init__(self, history: HistoryReader, store: PullStore) -> None:
         self._history = history
         self._store = store
-        self._searches = BoundedDict[object, tuple[int, Found]](SEARCHES_MAX)
+        self._searches = FIFOCache[object, tuple[int, Found]](SEARCHES_MAX)
 
     async def since(self, register: Register, ref: RefName, known: Collection[Oid]) -> Found:
         """Returns who has pushed since the branch was last at one of the ``known`` commits.

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 from msgspec.structs import replace
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.ports.errors import EditRefused
 from node.ports.journal import LevelStore
 from node.protocol.features import Feature

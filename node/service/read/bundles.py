@@ -14,8 +14,8 @@ from hashlib import sha256
 from heapq import nlargest
 
 import structlog
+from cachetools import FIFOCache
 
-from node.common.bounded_dict import BoundedDict
 from node.common.tasks import Tasks
 from node.maintenance.repair.read_repair import ReadRepair
 from node.net.bulk.piece_size import PieceSize
@@ -162,8 +162,8 @@ class BundleCache:
         A replaced bundle is kept until it expires, since clients and caches may use its URL."""
         self._building: tuple[RepoId, asyncio.Task[None]] | None = None
         self._expiring: asyncio.Task[None] | None = None
-        self._cloned_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
-        self._again_at = BoundedDict[RepoId, float](REMEMBERED_MAX)
+        self._cloned_at = FIFOCache[RepoId, float](REMEMBERED_MAX)
+        self._again_at = FIFOCache[RepoId, float](REMEMBERED_MAX)
 
     def keeper_tag(self, repository: RepoId) -> str:
         """Returns the tag that identifies this node in a URL. Anonymous clients do not learn the

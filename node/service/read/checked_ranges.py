@@ -14,7 +14,7 @@ from contextlib import aclosing, suppress
 
 from xxhash import xxh3_64, xxh3_64_intdigest
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.common.tasks import Tasks
 from node.ports.errors import Busy, FileRefused, NodeError, ReadUnavailable
 from node.ports.stored import Stored, as_bytes

@@ -17,8 +17,8 @@ from typing import Protocol
 from msgspec.structs import replace
 
 from node.access.rules import Credential
-from node.common.bounded_dict import LruCache
 from node.common.concurrency_limiter import ConcurrencyLimiter, owner_in
+from node.common.lru_cache import LruCache
 from node.ports.errors import PackRefused, ReadUnavailable
 from node.ports.object_reader import ObjectReader
 from node.protocol.model.ids import Digest, Oid, Position, RepoId

@@ -18,7 +18,8 @@ from dataclasses import dataclass
 from functools import partial
 from operator import itemgetter
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.common.counts import Load
 from node.common.fair_shares import FairShares
 from node.common.tasks import cancel_all
@@ -200,7 +201,7 @@ class Fetches:
         """Every answer that is being produced, read or cached, with the task that produces it."""
         self._kept: OrderedDict[SharedAnswer, asyncio.TimerHandle] = OrderedDict()
         """Complete answers without readers, in order of expiry."""
-        self._requested_at = BoundedDict[Hashable, float](REMEMBERED_MAX)
+        self._requested_at = FIFOCache[Hashable, float](REMEMBERED_MAX)
         """When each request was last made."""
 
     def __repr__(self) -> str:

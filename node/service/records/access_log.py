@@ -7,9 +7,10 @@ from contextlib import aclosing, suppress
 from dataclasses import dataclass
 from itertools import pairwise
 
+from cachetools import FIFOCache
+
 from node.access.log import RecordChange, blobs_of, changes_of, updates_of
 from node.access.records import ACCESS_REPOSITORY
-from node.common.bounded_dict import BoundedDict
 from node.common.period import ALWAYS, Period, latest_ms, union, with_neighbors
 from node.ports.errors import HistorySkipped, RepositoryAbsent
 from node.protocol.model.change import Change
@@ -47,7 +48,7 @@ class AccessLogReader:
         self._history = history
         self._old_records = old_records
         self._reads = reads
-        self._searches = BoundedDict[Period, Search](SEARCHES_MAX)
+        self._searches = FIFOCache[Period, Search](SEARCHES_MAX)
         """The searches of first pages, which the following pages reuse."""
 
     async def page(

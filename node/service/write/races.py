@@ -10,7 +10,7 @@ import asyncio
 from collections.abc import Hashable
 from math import inf
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
 
 RECENT_S = 10.0
 REMEMBERED_MAX = 1024
@@ -20,7 +20,7 @@ class Races:
     """The races that this node has lost lately. A key names what was to be written."""
 
     def __init__(self) -> None:
-        self._lost_at = BoundedDict[Hashable, tuple[float, float]](REMEMBERED_MAX)
+        self._lost_at = FIFOCache[Hashable, tuple[float, float]](REMEMBERED_MAX)
         """The times of the last two losses."""
 
     def on_lost(self, key: Hashable) -> None:

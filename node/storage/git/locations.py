@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from functools import lru_cache
 from pathlib import Path
 
-from node.common.bounded_dict import BoundedDict
+from node.common.lru_cache import LruCache
 from node.ports.errors import RepositoryAbsent, WrongKind
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import PackRef
@@ -31,7 +31,7 @@ class Locations:
 
     def __init__(self, data_dir: Path) -> None:
         self.data_dir = data_dir
-        self.spelling = BoundedDict[RepoId, str](REMEMBERED_MAX)
+        self.spelling = LruCache[RepoId, str](REMEMBERED_MAX)
         """Caches the on-disk names, so that ``spelled`` need not search for them."""
 
     def path(self, name: str) -> Path:
@@ -64,13 +64,13 @@ class Locations:
     def spelled(self, key: RepoId) -> str | None:
         """Returns the on-disk spelling of the lower-case ``key``, or ``None`` if the repository
         does not exist."""
-        known = self.spelling.get(key, key)
+        known = self.spelling.get(key) or key
         if self.find(known) is not None:
             return known
         namesakes = self.namesakes(key)
         if not namesakes:
             return None
-        self.spelling[key] = namesakes[0]
+        self.spelling.put(key, namesakes[0])
         return namesakes[0]
 
     def namesakes(self, key: RepoId) -> list[str]:

@@ -21,8 +21,8 @@ from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 
-from node.common.bounded_dict import BoundedDict
 from node.common.commit_graph import GRAPHS
+from node.common.lru_cache import LruCache
 from node.protocol.messages import InlinePack
 from node.protocol.model.change import Change, ChangeKind, PackRef
 from node.protocol.model.names import RepositoryName
@@ -62,12 +62,12 @@ class Repositories:
         self.locations = Locations(data_dir)
         self.writes = WriteTracker(self.locations)
         self.indexes = PackIndexes(self.locations, self.writes)
-        self._loose = BoundedDict[str, int](REMEMBERED_MAX)
+        self._loose = LruCache[str, int](REMEMBERED_MAX)
         self._shortened: set[str] = set()
         """Contains the name of ``gitquorum/access`` if its ref files are known to omit the list of
         repositories (N7)."""
-        self._packs = BoundedDict[str, int](REMEMBERED_MAX)
-        self.newest_pack = BoundedDict[str, str](REMEMBERED_MAX)
+        self._packs = LruCache[str, int](REMEMBERED_MAX)
+        self.newest_pack = LruCache[str, str](REMEMBERED_MAX)
         """The ``pack_base`` of the last applied pack, by repository."""
 
     def apply(self, changes: Sequence[Change], after: Register, sources: Sources) -> None:
@@ -85,10 +85,10 @@ class Repositories:
             for pack in packs:
                 add_pack(folder, pack, sources, touched, written=pack.sha256 in early)
                 early.discard(pack.sha256)
-                self.newest_pack[after.name] = pack_base(folder, pack)
+                self.newest_pack.put(after.name, pack_base(folder, pack))
             if early:
                 self.writes.early[after.name] = early
-            self._packs[after.name] = self._packs.get(after.name, 0) + len(packs)
+            self._packs.put(after.name, (self._packs.get(after.name) or 0) + len(packs))
 
             files = RefFiles(folder, touched)
             self._update_refs(files, changes, after)
@@ -101,9 +101,9 @@ class Repositories:
         changed = {name: refs.get(name) for name in names if in_files(after.refs, name)}
         may_hold_list = refs is not after.refs and after.name not in self._shortened
 
-        loose = self._loose.get(after.name, 0)
+        loose = self._loose.get(after.name) or 0
         loose += files.update(changed, refs)
-        self._loose[after.name] = loose
+        self._loose.put(after.name, loose)
         if loose > LOOSE_REFS_MAX or may_hold_list:
             self._replace_refs(files, after)
 
@@ -112,7 +112,7 @@ class Repositories:
             folder = self._ensure(register)
             for pack in packs:
                 add_pack(folder, pack, sources, self.writes.touched_of(register.name))
-            self._packs[register.name] = self._packs.get(register.name, 0) + len(packs)
+            self._packs.put(register.name, (self._packs.get(register.name) or 0) + len(packs))
 
     def clear(self, register: Register) -> None:
         """Removes what is left of a deleted repository that had the same name.
@@ -153,7 +153,7 @@ class Repositories:
                 write_small(base, inline)
                 self.writes.touched_of(name).written |= {f"{base}.pack", f"{base}.idx"}
                 self.writes.early.setdefault(name, set()).add(pack.sha256)
-                self.newest_pack[name] = base
+                self.newest_pack.put(name, base)
 
     def rewrite_torn(self, name: str, packs: Sequence[tuple[PackRef, InlinePack]]) -> None:
         """Rewrites those ``packs`` whose files are incomplete.
@@ -193,7 +193,7 @@ class Repositories:
     def _replace_refs(self, files: RefFiles, register: Register) -> None:
         refs = register.refs
         files.replace(refs.resident)
-        self._loose[register.name] = 0
+        self._loose.put(register.name, 0)
         if refs.resident is refs:
             self._shortened.discard(register.name)
         else:
@@ -242,7 +242,7 @@ class Repositories:
         name = register.name
         found = self.locations.find(name)
         touched = self.writes.touched_of(name)
-        self.locations.spelling[RepositoryName.parse(name).key] = name
+        self.locations.spelling.put(RepositoryName.parse(name).key, name)
         if found is not None:
             if not is_complete(found, register.object_format):
                 complete(found, register.object_format)
@@ -271,10 +271,10 @@ class Repositories:
         found = self.locations.find(name)
         if found is not None:
             self._to_trash(found)
-        self._loose.pop(name, None)
-        self._packs.pop(name, None)
-        self.newest_pack.pop(name, None)
-        self.locations.spelling.pop(RepositoryName.parse(name).key, None)
+        self._loose.discard(name)
+        self._packs.discard(name)
+        self.newest_pack.discard(name)
+        self.locations.spelling.discard(RepositoryName.parse(name).key)
         self.writes.removed(name)
 
     def trash(self, name: str) -> None:
@@ -287,7 +287,9 @@ class Repositories:
     def alone(self, name: str) -> Iterator[Path | None]:
         """Takes the repository's write lock, and yields its folder, or ``None`` if it has none."""
         with self.writes.lock(name):
-            self.locations.spelling.setdefault(RepositoryName.parse(name).key, name)
+            key = RepositoryName.parse(name).key
+            if not self.locations.spelling.get(key):
+                self.locations.spelling.put(key, name)
             yield self.locations.find(name)
 
     def _to_trash(self, folder: Path) -> None:
@@ -309,9 +311,9 @@ class Repositories:
     def added_enough_packs(self, name: str, many: int) -> bool:
         """Whether at least ``many`` packs were added since this method last returned true."""
         with self.writes.lock(name):
-            enough = self._packs.get(name, 0) >= many
+            enough = (self._packs.get(name) or 0) >= many
             if enough:
-                self._packs[name] = 0
+                self._packs.put(name, 0)
             return enough
 
 

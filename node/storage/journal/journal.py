@@ -32,8 +32,9 @@ from pathlib import Path
 from typing import Any, TypeVar
 from weakref import WeakValueDictionary
 
+from cachetools import FIFOCache
+
 from node.access.records import ACCESS_REPOSITORY
-from node.common.bounded_dict import BoundedDict
 from node.common.counts import Histogram
 from node.ports.errors import (
     DamagedPart,
@@ -145,7 +146,7 @@ class SqliteJournal:
         self._closed = False
         self._damages: dict[tuple[RepoId | None, DamagedPart, int], JournalDamaged] = {}
         self._deferred = Deferred(waiting_max)
-        self._accepted: Remembered = BoundedDict(ACCEPTED_MAX)  # used by the writer thread only
+        self._accepted: Remembered = FIFOCache(ACCEPTED_MAX)  # used by the writer thread only
         self._queued: WeakValueDictionary[RepoId, asyncio.Future[Any]] = WeakValueDictionary()
         """The most recent deferred commit of each repository."""
 

@@ -14,7 +14,8 @@ import sqlite3
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.ports.errors import JournalDamaged, StorageError
 from node.protocol.consensus.acceptor import (
     Accepted,
@@ -51,7 +52,7 @@ from node.storage.journal.tables.rows import (
 
 Answer = tuple[WriteVerdict, AcceptorRecord]
 
-Remembered = BoundedDict[str, Accepted]
+Remembered = FIFOCache[str, Accepted]
 """A cache of parsed accepted changes, keyed by their stored text.
 It saves parsing a change again in the next two writes."""
 ACCEPTED_MAX = 128

@@ -31,7 +31,7 @@ from pathlib import Path
 
 import msgspec
 
-from node.common.bounded_dict import BoundedDict
+from node.common.lru_cache import LruCache
 from node.ports.errors import DiskFull
 from node.ports.stored import Stored
 from node.protocol.model.ids import Digest
@@ -73,7 +73,7 @@ class DiskFiles:
         self._dying: Collection[str] = ()
         """The files that are being removed.
         They count as absent even while they are still on disk."""
-        self._synced = BoundedDict[str, None](SYNCED_MAX)
+        self._synced = LruCache[str, bool](SYNCED_MAX)
         """The files that ``put`` has made durable. The vote on them needs no further sync."""
 
     def _path(self, name: str) -> Path:
@@ -84,7 +84,7 @@ class DiskFiles:
     ) -> Sequence[LargeFile]:
         if not files:
             return ()
-        unsynced = [file for file in files if file.sha256 not in self._synced] if durably else []
+        unsynced = [file for file in files if not self._synced.get(file.sha256)] if durably else []
         return await self._threads.run(self._lacking, files, self._dying, unsynced)
 
     def _lacking(
@@ -118,7 +118,7 @@ class DiskFiles:
     async def begin(self, file: LargeFile) -> DiskIncomingFile:
         if file.size_bytes > self._spare_bytes():
             raise DiskFull("disk full")
-        self._synced.pop(file.sha256, None)
+        self._synced.discard(file.sha256)
         return DiskIncomingFile(
             file, self._new_part(), self._path(file.sha256), self._threads, self._spare_bytes
         )
@@ -128,11 +128,11 @@ class DiskFiles:
             raise DiskFull("disk full")
         small = []
         for file, content in files.items():
-            self._synced.pop(file.sha256, None)
+            self._synced.discard(file.sha256)
             small.append(SmallFile(file, content, self._new_part(), self._path(file.sha256)))
         await self._threads.finish(write_together, small)
         for file in files:
-            self._synced[file.sha256] = None
+            self._synced.put(file.sha256, True)
 
     def _new_part(self) -> Path:
         return self._folder / "arriving" / f"{self._run}-{next(self._numbers)}"

@@ -17,7 +17,8 @@ from collections.abc import Collection
 from functools import lru_cache
 from itertools import pairwise
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.protocol.model.object_format import OID_PATTERN, ObjectFormat
 from node.workers.charsets import text_of
 from node.workers.git import WORD_LENGTH_MAX, Commit, Git, ObjectReader, Unreadable, is_plain
@@ -43,7 +44,7 @@ _TIME = re.compile(rb"\ncommitter [^>\n]*> (\d{1,19})")
 _FOLDER = b""
 """A placeholder entry for the folder itself. All other entries are raw bytes from a tree object."""
 
-_progress = BoundedDict[tuple[object, ...], dict[bytes, str]](128)
+_progress = FIFOCache[tuple[object, ...], dict[bytes, str]](128)
 """Caches the commit that the walk has reached for each folder entry.
 The key identifies the folder and the starting commit."""
 

@@ -4,7 +4,8 @@ import re
 from collections.abc import Sequence
 from itertools import islice
 
-from node.common.bounded_dict import BoundedDict
+from cachetools import FIFOCache
+
 from node.github.values import Json, escaped
 from node.workers.charsets import text_of
 from node.workers.comparison import Comparison, merge_bases
@@ -29,7 +30,7 @@ _DIFF = ("diff-tree", "-r", "-M", "--no-ext-diff", "--no-textconv")
 _CHANGE = re.compile(r"(?:R\d+\0([^\0]*)|[A-Z])\0([^\0]*)\0")
 """Matches one file in the output of ``--name-status -z``. A renamed file has two paths."""
 
-_counts = BoundedDict[tuple[object, ...], int | None](256)
+_counts = FIFOCache[tuple[object, ...], int | None](256)
 
 
 def navigate(git: Git, call: Call) -> CallResult:

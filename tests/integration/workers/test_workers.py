@@ -11,7 +11,7 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.ports.errors import Busy
 from node.workers import pool as module
 from node.workers.html.job import PageJob

@@ -1,6 +1,6 @@
 """The cache that is bounded by the total size of its entries."""
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 
 
 def test_the_least_recently_used_entries_are_evicted_but_never_the_newest():

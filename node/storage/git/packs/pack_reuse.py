@@ -14,7 +14,7 @@ is named after the bitmap.
 from collections.abc import Sequence
 from pathlib import Path
 
-from node.common.bounded_dict import LruCache
+from node.common.lru_cache import LruCache
 from node.ports.errors import PackRefused
 from node.protocol.model.change import PackRef
 from node.protocol.model.ids import Digest

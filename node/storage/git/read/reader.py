@@ -54,7 +54,7 @@ class DiskReader:
         return (*held, *from_disk)
 
     async def read_blobs(self, name: str, oids: Collection[Oid]) -> Mapping[Oid, bytes]:
-        newest = self._repositories.newest_pack.get(name, "")
+        newest = self._repositories.newest_pack.get(name) or ""
         return await self._threads.run(
             lambda: read_blobs(self._git, self._repositories.locations.need(name), oids, newest)
         )
