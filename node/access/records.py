@@ -70,6 +70,8 @@ APPROVALS_MAX = 10
 
 NAME_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
 """The fields of a protection rule that list roles, accounts and groups."""
+REVIEW_FIELDS = ("approvals", "approvers", "skip_review", "github_flags")
+"""The fields of a protection rule that apply only to pull requests."""
 
 EVERY_WRITER = ("write",)
 CREDENTIAL_PREFIX = "token:"

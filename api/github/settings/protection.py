@@ -26,7 +26,7 @@ from api.github.settings.status_checks import StatusChecks
 from api.problems import problem
 from node.access.protection.protect import Rule
 from node.access.protection.rule_patches import adds_approvals
-from node.access.records import EVERY_WRITER, Protection
+from node.access.records import EVERY_WRITER, REVIEW_FIELDS, Protection
 from node.access.rules import Right
 from node.access.state import AccessState
 from node.github.values import Json, escaped
@@ -43,12 +43,7 @@ _UNCHECKED: Json = {
     "terraform": None,
     "reporters": EVERY_WRITER,
 }
-_UNREVIEWED: Json = {
-    "approvals": None,
-    "approvers": EVERY_WRITER,
-    "skip_review": (),
-    "github_flags": (),
-}
+_UNREVIEWED: Json = {field: getattr(Protection(), field) for field in REVIEW_FIELDS}
 _APPROVALS_KEPT = (
     "The rule still requires pull requests. To stop that, "
     "send DELETE to its required_pull_request_reviews"

@@ -16,6 +16,8 @@ from node.access.protection.rule_patches import completed
 from node.access.records import (
     APPROVALS_MAX,
     CREDENTIAL_PREFIX,
+    NAME_LISTS,
+    REVIEW_FIELDS,
     Protection,
     Record,
     RepositoryRecord,
@@ -25,7 +27,6 @@ from node.access.removals import Json, added_to
 from node.common.text.access_records import ANY_REPORTER
 from node.common.text.wording import counted
 
-_LISTS = ("push", "force", "bypass", "reporters", "approvers", "skip_review")
 """The lists that the form can change. A field that is empty or missing changes no approvals."""
 _LABELS = {
     "reporters": "Whose statuses count",
@@ -33,7 +34,7 @@ _LABELS = {
     "skip_review": "Who may skip the review",
 }
 _APPROVALS = {str(count): count for count in range(APPROVALS_MAX + 1)}
-_NO_APPROVALS = dict.fromkeys(("approvals", "approvers", "skip_review", "github_flags"))
+_NO_APPROVALS = dict.fromkeys(REVIEW_FIELDS)
 
 
 async def _protect(req: PageRequest, fields: Fields) -> None:
@@ -90,7 +91,7 @@ async def _protect(req: PageRequest, fields: Fields) -> None:
 
 def _rule_in(fields: Fields) -> dict[str, Any]:
     """Returns the settings that are filled in."""
-    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in _LISTS}
+    rule: dict[str, Any] = {how: _names(fields.get(how, "")) for how in NAME_LISTS}
     rule["statuses"] = tuple(filter(None, map(str.strip, fields.get("statuses", "").split(","))))
     filled = {field: value for field, value in rule.items() if value}
     if fields.get("strict") in ("yes", "no"):
@@ -106,7 +107,7 @@ def _rule_in(fields: Fields) -> dict[str, Any]:
 def _described(rule: Json, present: Protection) -> str:
     said = [
         f"{_LABELS.get(how, f'Who may {how}')}: {', '.join(rule[how])}."
-        for how in _LISTS
+        for how in NAME_LISTS
         if rule.get(how)
     ]
     if rule.get("approvals") is not None:

@@ -4,7 +4,7 @@ from typing import Annotated
 
 import typer
 
-from node.access.records import APPROVALS_MAX, EVERY_WRITER
+from node.access.records import APPROVALS_MAX, EVERY_WRITER, REVIEW_FIELDS
 from node.answers.access import ProtectionRule
 from node.answers.nodes import Health
 from node.answers.records import ShownRule
@@ -47,7 +47,7 @@ NoApprovals = Annotated[
     bool, typer.Option("--no-approvals", help="Stop requiring pull requests, and keep the rest.")
 ]
 
-NO_APPROVALS = dict.fromkeys(("approvals", "approvers", "skip_review", "github_flags"))
+NO_APPROVALS = dict.fromkeys(REVIEW_FIELDS)
 
 
 def review_patch(

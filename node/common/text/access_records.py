@@ -7,7 +7,7 @@ from typing import Any, cast
 from node.access.changes import SettingChange
 from node.access.credentials.ssh_keys import fingerprint_of_line
 from node.access.hooks.hooks import RETRY_PREFIX
-from node.access.records import NAME_LISTS
+from node.access.records import NAME_LISTS, REVIEW_FIELDS
 from node.answers import access as answers
 from node.answers.records import ShownKey, ShownToken
 from node.common.text.printable import printable
@@ -15,7 +15,7 @@ from node.common.text.printable import printable
 ANY_REPORTER = "every writer's reports count"
 
 ONE_OF = {"keys": "key", "members": "member", "grants": "grant", "links": "login", "jobs": "job"}
-_RULE_FIELDS = frozenset((*NAME_LISTS, "statuses", "strict", "approvals", "github_flags"))
+_RULE_FIELDS = frozenset((*NAME_LISTS, *REVIEW_FIELDS, "statuses", "strict"))
 _PERMISSIONS = ("push", "force", "bypass", "skip_review")
 
 

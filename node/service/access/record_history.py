@@ -24,7 +24,8 @@ from node.replica.replicas import Replicas
 
 
 class RecordEdit(NamedTuple):
-    """Of the entries in a part, both versions have only those that the edit has touched."""
+    """One edit of a record. If the record keeps its members, grants or tokens in a part, ``before``
+    and ``after`` contain only the entries that this edit has changed."""
 
     before: Record | None
     after: Record | None

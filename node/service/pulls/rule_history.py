@@ -53,6 +53,8 @@ class Cover(IntEnum):
     IF_DEFAULT = 2
     """Only a rule for ``HEAD`` requires one."""
     REQUIRED = 3
+    UNWRITABLE = 4
+    """The repository was in the trash or being recovered, so nothing could be pushed."""
 
 
 class Span(NamedTuple):
@@ -273,8 +275,7 @@ def _facts(tag: RefName, blob: bytes, ref: RefName) -> _Facts:
             listing = entry.listing
             if listing is None:
                 return _Facts(leads_to=entry.leads_to)
-            # Nothing can be pushed to a repository in the trash, or during its recovery.
-            cover = Cover.NONE if listing.state == "live" else Cover.REQUIRED
+            cover = Cover.NONE if listing.state == "live" else Cover.UNWRITABLE
             return _Facts(cover, listing.key, entry.leads_to or key_of(tag) or "")
         record = decode(name_of(tag), blob)
     except (msgspec.DecodeError, RecordRefused):
