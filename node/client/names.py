@@ -6,6 +6,7 @@ connection or if it runs for long. A lookup that has timed out goes on, for the 
 
 import socket
 from concurrent.futures import wait
+from contextlib import suppress
 
 from node.net.address_cache import AddressCache, is_address
 from node.net.lookups import Addresses, Lookups
@@ -19,15 +20,12 @@ class SlowLookup(OSError):
     """DNS has not answered yet."""
 
 
-def connect(address: tuple[str, int], timeout_s: float, _source: object = None) -> socket.socket:
-    """Replaces ``socket.create_connection``."""
-    host, port = address
+def connect(host: str, port: int, timeout_s: float) -> socket.socket:
+    """Tries each of the host's addresses. Raises ``OSError``."""
     *others, last = addresses_of(host, timeout_s)
     for each in others:
-        try:
+        with suppress(OSError):
             return socket.create_connection((each, port), timeout_s)
-        except OSError:
-            continue
     try:
         return socket.create_connection((last, port), timeout_s)
     except OSError:

@@ -9,8 +9,6 @@ from base64 import b64encode
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
-from http.client import HTTPConnection
-from typing import Any
 from urllib.parse import unquote, urlsplit
 
 from node.client import store
@@ -61,20 +59,6 @@ class Proxy:
         user, _, password = self.user_info.partition(":")
         pair = f"{unquote(user)}:{unquote(password)}"
         return {"Proxy-Authorization": f"Basic {b64encode(pair.encode()).decode()}"}
-
-
-class ForwardedConnection(HTTPConnection):
-    """Sends plain HTTP through a proxy. Most proxies open tunnels only for HTTPS."""
-
-    def __init__(self, proxy: Proxy, origin: str, **options: Any) -> None:
-        super().__init__(proxy.host, proxy.port, **options)
-        self._proxy = proxy
-        self._origin = origin
-
-    def putrequest(self, method: str, url: str, *arguments: Any, **options: Any) -> None:
-        super().putrequest(method, self._origin + url, *arguments, **options)
-        for name, value in self._proxy.headers.items():
-            self.putheader(name, value)
 
 
 _chosen: list[Proxy | None] = []

@@ -1,8 +1,7 @@
 """The synchronous HTTP client for the nodes of a cluster. ``request`` exchanges JSON, and
 ``Connection`` streams any body.
 
-It uses only a login's proxy (``proxy.py``), and follows no redirect. It uses only the standard
-library, because importing an HTTP package would slow down every short command.
+It uses only a login's proxy (``proxy.py``), and follows no redirect.
 
 A request waits for as long as its node is alive (``patient_response.py``), and is repeated if that
 is safe (``repeating``).
@@ -12,28 +11,27 @@ secret for each address. Without a wallet, as in tests of an open cluster, no cr
 """
 
 import json
-import selectors
+import re
 import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
-from functools import partial
-from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnection, IncompleteRead
-from socket import socket
 from ssl import SSLCertVerificationError, SSLContext, SSLError
 from typing import Any, Protocol, TypeVar, cast, overload
 from urllib.parse import quote, urlsplit
+
+from urllib3 import BaseHTTPResponse
+from urllib3.exceptions import HTTPError
 
 from node.answers.common import Page
 from node.answers.expiries import WARNING_HEADER
 from node.answers.problems import Problem
 from node.client import names, proxy, token_warning, trust
 from node.client.errors import CommandError, Exit
-from node.client.patient_response import PatientResponse
+from node.client.pools import NotConnected, cause_of, close_all, pools_for
 from node.client.repeats import Repeats
 from node.client.threads import in_threads
-from node.common.text.hosts import url_host
 from node.net.tls import unverified_context
 from node.protocol.model.reasons import Reason
 
@@ -53,6 +51,9 @@ _WITHOUT_EFFECT = tuple(
     f"/problems/{slug}" for slug in ("quorum-not-reached", "busy", "access-unknown", "not-ready")
 )
 """Another 503 may hide a write whose outcome is unknown."""
+
+_DOT_SEGMENT = re.compile(r"(?<=/)\.(?=\.?(?:[/?]|$))")
+"""urllib3 would resolve ``.`` and ``..``, so that such an argument could name another resource."""
 
 LOCAL = {"X-Gitquorum-Consistency": "local"}
 LINEARIZABLE = {"X-Gitquorum-Consistency": "linearizable"}
@@ -287,16 +288,27 @@ def _is_alive(base_url: str, verify: bool) -> bool:
     return False
 
 
+def certificate_of(base_url: str, timeout_s: float, *, verify: bool | SSLContext) -> bytes:
+    """Returns the certificate that a node serves, as DER. Raises ``NodeSilent``."""
+    with (
+        closing(Connection(base_url, timeout_s, verify=verify)) as connection,
+        connection.request("GET", "/livez", {}) as response,
+    ):
+        return response.certificate or b""
+
+
 class Connection:
     """A connection to one node that reopens when needed.
     The timeout applies to each step, not to a whole transfer."""
 
-    def __init__(self, url: str, timeout_s: float, *, verify: bool = True) -> None:
+    def __init__(self, url: str, timeout_s: float, *, verify: bool | SSLContext = True) -> None:
+        """``verify`` may be a TLS context, which then replaces the usual CAs."""
+
+        def is_alive() -> bool:
+            return timeout_s >= TIMEOUT_S and _is_alive(url, bool(verify))
+
         self._url = url
-        self._http = connection_to(url, timeout_s, verify=verify)
-        if timeout_s >= TIMEOUT_S:
-            response_class = partial(PatientResponse, partial(_is_alive, url, verify))
-            self._http.response_class = response_class  # type: ignore[assignment]
+        self._pools = pools_for(url, timeout_s, _tls_context(url, verify), is_alive)
 
     @contextmanager
     def request(
@@ -308,55 +320,48 @@ class Connection:
     ) -> Iterator["Response"]:
         """Yields the unread response, or raises ``NodeSilent``.
         The connection stays open if the whole body is read."""
-        http = self._http
-        reusable = False
-        headers = {**_default_headers[-1], **headers}
-        try:
-            with _network_errors(self._url, sent=False):
-                if http.sock is None or _closed_by_peer(http.sock):
-                    http.close()
-                    http.connect()
-            with _network_errors(self._url):
-                # The server may refuse before it has read the body.
-                with suppress(ConnectionError):
-                    http.request(method, urlsplit(self._url).path.rstrip("/") + path, body, headers)
-                response = http.getresponse()
-                if response.status == 407:
-                    raise OSError("it asks for a valid user name and password (HTTP 407)")
+        with _network_errors(self._url):
+            response = self._pools.urlopen(
+                method,
+                self._url.rstrip("/") + _DOT_SEGMENT.sub("%2E", path),
+                headers={**_default_headers[-1], **headers},
+                body=body,
+                redirect=False,
+                preload_content=False,
+            )
+        with closing(response):
+            if response.status == 407:
+                refusal = OSError("it asks for a valid user name and password (HTTP 407)")
+                raise silence(self._url, refusal, sent=True) from refusal
             token_warning.note(response.headers.get(WARNING_HEADER))
-            with response:
-                yield Response(self._url, response)
-                reusable = response.isclosed() or response.length == 0
-        finally:
-            if not reusable:
-                http.close()
+            yield Response(self._url, response)
 
     def close(self) -> None:
-        self._http.close()
+        close_all(self._pools)
 
 
 class Response:
-    """A response whose body is still to be read. Network errors raise ``NodeSilent``."""
+    """A response whose body is still to be read.
+    A network error, or a body that ends early, raises ``NodeSilent``."""
 
-    def __init__(self, url: str, response: HTTPResponse) -> None:
+    def __init__(self, url: str, response: BaseHTTPResponse) -> None:
         self.status = response.status
         self.headers = response.headers
+        self.certificate: bytes | None = getattr(response.connection, "certificate", None)
+        """The node's TLS certificate, as DER."""
         self._url = url
         self._response = response
 
     def read(self, size: int | None = None, /) -> bytes:
-        """With ``size``, a body that ends before its ``Content-Length`` only causes a short read.
-        See ``check_complete``."""
         with _network_errors(self._url):
             return self._response.read(size)
 
     def check_complete(self) -> None:
-        if missing := self._response.length:
-            raise silence(self._url, IncompleteRead(b"", missing), sent=True)
+        self.read(1)
 
     def lines(self) -> Iterator[bytes]:
         with _network_errors(self._url):
-            yield from iter(self._response.readline, b"")
+            yield from self._response
 
     def answer(self) -> NodeAnswer:
         body = _decode(self.read(ANSWER_BYTES_MAX + 1))
@@ -370,62 +375,30 @@ class Response:
 
     @property
     def retry_after_s(self) -> int | None:
+        """A node states seconds. A date comes from a proxy, and is no promise about a write."""
         seconds = self.headers.get("Retry-After", "")
         return int(seconds) if seconds.isdecimal() and len(seconds) < 10 else None
 
 
-def connection_to(
-    base_url: str, timeout_s: float, *, verify: bool | SSLContext = True
-) -> HTTPConnection:
-    """``verify`` may be a TLS context, which then replaces the usual CAs."""
-    connection = _unopened(base_url, timeout_s, verify)
-    connection._create_connection = names.connect  # type: ignore[attr-defined]
-    return connection
-
-
-def _unopened(base_url: str, timeout_s: float, verify: bool | SSLContext) -> HTTPConnection:
-    parts = urlsplit(base_url)
-    host = parts.hostname or ""
-    via = proxy.proxy_for(base_url)
-    options: dict[str, Any] = {"timeout": timeout_s, "blocksize": BLOCK_BYTES}
-    if parts.scheme != "https":
-        if via:
-            return proxy.ForwardedConnection(via, f"http://{parts.netloc}", **options)
-        return HTTPConnection(host, parts.port or 80, **options)
-
-    port = parts.port or 443
-    tls = _tls_context(base_url, verify)
-    if not via:
-        return HTTPSConnection(host, port, context=tls, **options)
-    connection = HTTPSConnection(via.host, via.port, context=tls, **options)
-    connection.set_tunnel(host, port, {"Host": url_host(host, port), **via.headers})
-    return connection
-
-
-def _tls_context(base_url: str, verify: bool | SSLContext) -> SSLContext:
+def _tls_context(base_url: str, verify: bool | SSLContext) -> SSLContext | None:
+    if urlsplit(base_url).scheme != "https":
+        return None
     if isinstance(verify, SSLContext):
         return verify
     return trust.tls_context(base_url) if verify else unverified_context()
 
 
-def _closed_by_peer(idle: socket) -> bool:
-    """An idle connection becomes readable only when the other side closes it."""
-    with selectors.DefaultSelector() as selector:
-        selector.register(idle, selectors.EVENT_READ)
-        return bool(selector.select(0))
-
-
 @contextmanager
-def _network_errors(base_url: str, *, sent: bool = True) -> Iterator[None]:
-    """Converts network errors to ``NodeSilent``.
-    They would otherwise look like disk errors, as both are ``OSError``."""
+def _network_errors(base_url: str) -> Iterator[None]:
+    """Converts urllib3's errors to ``NodeSilent``."""
     try:
         yield
-    except (OSError, HTTPException) as error:
-        raise silence(base_url, error, sent=sent) from error
+    except HTTPError as error:
+        cause = cause_of(error)
+        raise silence(base_url, cause, sent=not isinstance(error, NotConnected)) from cause
 
 
-def silence(base_url: str, error: Exception, *, sent: bool) -> NodeSilent:
+def silence(base_url: str, error: BaseException, *, sent: bool) -> NodeSilent:
     via = proxy.proxy_for(base_url)
     route = f" through the proxy {via}" if via else ""
     message = f"{base_url} does not answer{route}: {_plain(error)}"
@@ -441,7 +414,7 @@ def _decode(raw: bytes) -> object:
         return {}
 
 
-def _plain(error: Exception) -> str:
+def _plain(error: BaseException) -> str:
     if isinstance(error, TimeoutError):
         return "timed out"
     if isinstance(error, ConnectionRefusedError):

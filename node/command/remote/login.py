@@ -10,7 +10,7 @@ import re
 import ssl
 import sys
 from collections.abc import Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext, suppress
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Annotated
@@ -25,10 +25,9 @@ from node.client.rest import (
     TIMEOUT_S,
     NodeSilent,
     authorization,
-    connection_to,
+    certificate_of,
     not_a_node,
     request,
-    silence,
 )
 from node.client.store import clean_token
 from node.client.urls import is_loopback, node_url
@@ -178,12 +177,11 @@ def _is_issued_by(ca: str, url: str) -> bool:
     if not url.startswith("https:"):
         return False
     try:
-        with closing(connection_to(url, TIMEOUT_S, verify=trusting_only(ca))) as connection:
-            connection.connect()
-    except ssl.SSLCertVerificationError:
-        return False
-    except OSError as error:
-        raise silence(url, error, sent=False) from error
+        certificate_of(url, TIMEOUT_S, verify=trusting_only(ca))
+    except NodeSilent as error:
+        if isinstance(error.__cause__, ssl.SSLCertVerificationError):
+            return False
+        raise
     return True
 
 

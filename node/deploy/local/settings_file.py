@@ -37,7 +37,7 @@ def settings_toml(
     document.update(settings)
     for name, comment in {**_COMMENTS, **(comments or {})}.items():
         if name in settings:
-            document.item(name).comment(comment)
+            document[name] = tomlkit.item(settings[name]).comment(comment)
     return document.as_string()
 
 

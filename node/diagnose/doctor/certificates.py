@@ -2,10 +2,10 @@
 Commands on a node's machine trust both, so no other check notices."""
 
 import ssl
-from contextlib import closing, suppress
+from contextlib import suppress
 
 from node.checks.check import Check, listed
-from node.client.rest import at_once, connection_to
+from node.client.rest import NodeSilent, at_once, certificate_of
 from node.command.cluster.status import REQUEST_TIMEOUT_S
 from node.crypto.certificates import OTHER_CA, issued_by_cluster
 from node.deploy.local.home import ClusterNode
@@ -42,12 +42,7 @@ def same_authority(statuses: Statuses) -> list[Check]:
 
 def _certificate(node: ClusterNode) -> bytes:
     """Returns the certificate that the node serves, or nothing if it does not answer."""
-    with (
-        suppress(OSError),
-        closing(connection_to(node.url, REQUEST_TIMEOUT_S, verify=False)) as connection,
-    ):
-        connection.connect()
-        if isinstance(connection.sock, ssl.SSLSocket):
-            certificate = connection.sock.getpeercert(binary_form=True)
-            return ssl.DER_cert_to_PEM_cert(certificate).encode() if certificate else b""
+    with suppress(NodeSilent):
+        served = certificate_of(node.url, REQUEST_TIMEOUT_S, verify=False)
+        return ssl.DER_cert_to_PEM_cert(served).encode() if served else b""
     return b""

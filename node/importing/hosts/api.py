@@ -18,23 +18,22 @@ from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
-from email.message import Message
 from email.utils import parsedate_to_datetime
-from http.client import HTTPException, HTTPResponse, IncompleteRead, InvalidURL
 from ssl import SSLCertVerificationError
 from typing import TypeVar
-from urllib.error import URLError
 from urllib.parse import urljoin, urlsplit
-from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request
 
 import msgspec
+from urllib3 import BaseHTTPResponse, HTTPHeaderDict, PoolManager, ProxyManager
+from urllib3.exceptions import HTTPError, LocationValueError
 
 from node.client.errors import CommandError, Exit
+from node.client.pools import cause_of
 from node.client.progress import Reporter
 from node.client.repositories import next_page
 from node.client.rest import silence
-from node.client.urls import is_loopback
 from node.common.backoff import Backoff
+from node.net.proxies import BadProxy, proxy_options
 from node.net.tls import shared_context
 
 TOKEN_VARIABLE = "GITQUORUM_SOURCE_TOKEN"
@@ -68,7 +67,7 @@ class ListTooLong(CommandError):
 class Response:
     url: str
     status: int
-    headers: Message
+    headers: HTTPHeaderDict
     body: bytes
 
     @property
@@ -91,11 +90,14 @@ class Response:
         )
 
     @property
+    def media_type(self) -> str:
+        return self.headers.get("Content-Type", "").partition(";")[0].strip().lower()
+
+    @property
     def is_advertisement(self) -> bool:
         """Whether this is the first answer of a clone. A sign-in page may also have status 200."""
         return (
-            self.status == 200
-            and self.headers.get_content_type() == "application/x-git-upload-pack-advertisement"
+            self.status == 200 and self.media_type == "application/x-git-upload-pack-advertisement"
         )
 
     @property
@@ -177,7 +179,7 @@ class SourceApi:
         seen = {first.url}
         while page.status == 200:
             yield from page.decoded(list[shape], f"a list of {what}")  # type: ignore[valid-type]
-            link = next_page(", ".join(page.headers.get_all("Link", [])))
+            link = next_page(page.headers.get("Link"))
             if link is None:
                 return
             url = f"{first.url.partition('?')[0]}?{link.partition('?')[2]}"
@@ -305,46 +307,52 @@ def _get(
 
 def opened(
     url: str, headers: Mapping[str, str], body: bytes | None = None, ca: str = ""
-) -> HTTPResponse:
+) -> BaseHTTPResponse:
     """Sends one GET, or a POST of ``body``. Like ``read``, it raises ``Interrupted``, or
     ``CommandError`` if a repetition cannot help."""
-    # This opener has no default handlers, so it returns redirects and errors as normal responses.
-    opener = OpenerDirector()
-    opener.add_handler(ProxyHandler({} if is_loopback(url) else None))
     with _network_errors(url):
-        is_encrypted = url.startswith("https:")
-        opener.add_handler(
-            HTTPSHandler(context=shared_context(ca)) if is_encrypted else HTTPHandler()
+        return _pools(url, ca).urlopen(
+            "GET" if body is None else "POST",
+            url,
+            headers={"User-Agent": "gitquorum-import", "Connection": "close", **headers},
+            body=body,
+            timeout=TIMEOUT_S,
+            retries=False,
+            redirect=False,
+            preload_content=False,
+            decode_content=False,
         )
-        response: HTTPResponse = opener.open(
-            Request(url, body, {"User-Agent": "gitquorum-import", **headers}), None, TIMEOUT_S
-        )
-    return response
 
 
-def read(url: str, response: HTTPResponse, bytes_max: int) -> bytes:
+def _pools(url: str, ca: str) -> PoolManager:
+    via = proxy_options(url, plain=True)
+    tls = shared_context(ca) if url.startswith("https:") else None
+    if not via:
+        return PoolManager(ssl_context=tls)
+    return ProxyManager(via["proxy"], proxy_headers=via.get("proxy_headers"), ssl_context=tls)
+
+
+def read(url: str, response: BaseHTTPResponse, bytes_max: int) -> bytes:
     """Reads ``bytes_max`` bytes, or fewer at the end of the body."""
     with _network_errors(url):
         body = response.read(bytes_max)
-        if len(body) < bytes_max and response.length:
-            raise IncompleteRead(body, response.length)
+        if len(body) < bytes_max:
+            response.read(1)  # raises if the body has ended early
     return body
 
 
 @contextmanager
 def _network_errors(url: str) -> Iterator[None]:
+    address = url.partition("?")[0]  # the query may be a signature
     try:
         yield
-    except (OSError, HTTPException, UnicodeError) as error:
-        cause = (
-            error.reason
-            if isinstance(error, URLError) and isinstance(error.reason, Exception)
-            else error
-        )
-        # The error would quote the query, which may be a signature.
-        if isinstance(cause, InvalidURL | UnicodeError):
-            raise CommandError(f"{url.partition('?')[0]} is not a valid URL") from error
-        problem = str(silence(url.partition("?")[0], cause, sent=True))
+    except BadProxy as error:
+        raise CommandError(str(error), Exit.USAGE) from error
+    except (LocationValueError, UnicodeError) as error:
+        raise CommandError(f"{address} is not a valid URL") from error
+    except HTTPError as error:
+        cause = cause_of(error)
+        problem = str(silence(address, cause, sent=True))
         is_unknown = isinstance(cause, socket.gaierror) and cause.errno == socket.EAI_NONAME
         if is_unknown or isinstance(cause, SSLCertVerificationError):
             raise CommandError(problem, Exit.UNAVAILABLE) from error

@@ -56,7 +56,7 @@ def _total(api: SourceApi, url: str) -> int | None:
         found = api.get(url)
         if found.status != 200:
             return None
-        links = ", ".join(found.headers.get_all("Link", []))
+        links = found.headers.get("Link", "")
         total = found.headers.get("X-Total-Count") or found.headers.get("X-Total") or ""
         if total.isdecimal():
             return int(total)

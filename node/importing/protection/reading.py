@@ -64,7 +64,7 @@ def _over_http(source: Remote, url: str, reporter: Reporter) -> SourceRules:
             if own:
                 return own
             answer = api.get_moved(host.api_url(path))
-            if not answer.headers.get_content_type().endswith("json"):
+            if not answer.media_type.endswith("json"):
                 continue
             if answer.status == 200:
                 return rules_on(api, host, answer.decoded(HostedRepository, "a repository"))

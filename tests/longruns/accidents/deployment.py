@@ -7,10 +7,9 @@ import re
 import shlex
 import shutil
 import time
-from contextlib import redirect_stderr, redirect_stdout, suppress
+from contextlib import redirect_stderr, redirect_stdout
 from dataclasses import dataclass
 from functools import cache
-from http.client import HTTPException
 from unittest.mock import patch
 
 import typer.main
@@ -202,17 +201,12 @@ class Deployment:
         A header that is given as ``None`` is not sent.
         """
         headers = {"Authorization": f"Bearer {self._operator(node)}", **(headers or {})}
-        connection = rest.connection_to(node.url, rest.TIMEOUT_S, verify=False)
+        sent = {name: value for name, value in headers.items() if value is not None}
+        connection = rest.Connection(node.url, rest.TIMEOUT_S, verify=False)
         try:
-            with suppress(OSError, HTTPException):
-                connection.request(
-                    method,
-                    path,
-                    body,
-                    {name: value for name, value in headers.items() if value is not None},
-                )
-                response = connection.getresponse()
+            with connection.request(method, path, sent, body) as response:
                 return response.status, response.headers, response.read()
+        except rest.NodeSilent:
             return 0, {}, b""
         finally:
             connection.close()

@@ -4,7 +4,7 @@ import asyncio
 import socket
 import threading
 from concurrent.futures import Future
-from contextlib import AsyncExitStack, aclosing, closing
+from contextlib import AsyncExitStack, aclosing
 from unittest.mock import Mock
 
 import pytest
@@ -219,6 +219,6 @@ def test_a_command_names_dns_if_no_lookup_ends(dns, monkeypatch):
 def test_a_command_looks_a_name_up_once(dns):
     with socket.create_server((OLD, 0)) as server:
         for _ in range(3):
-            with closing(rest.connection_to(f"http://{HOST}:{server.getsockname()[1]}", 5)) as http:
-                http.connect()
+            with pytest.raises(rest.NodeSilent, match="timed out"):
+                rest.get(f"http://{HOST}:{server.getsockname()[1]}", "/livez", timeout_s=0.2)
     assert len(dns.asked) == 1

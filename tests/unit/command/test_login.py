@@ -180,8 +180,8 @@ def blocked(node, monkeypatch):
     """Returns the addresses that commands have tried. None of them can be reached."""
     tried = []
 
-    def connect(address, *_):
-        tried.append(address)
+    def connect(host, port, _):
+        tried.append((host, port))
         raise TimeoutError
 
     monkeypatch.setattr("node.client.names.connect", connect)

@@ -7,9 +7,10 @@ file's URL.
 """
 
 import hashlib
-from http.client import HTTPResponse
 from pathlib import Path
 from urllib.parse import urljoin, urlsplit
+
+from urllib3 import BaseHTTPResponse
 
 from node.client.errors import CommandError
 from node.client.progress import Progress
@@ -70,7 +71,7 @@ class Download:
         self._verify()
         return Response(url, answer.status, answer.headers, b"")
 
-    def _open(self, headers: dict[str, str]) -> tuple[str, HTTPResponse]:
+    def _open(self, headers: dict[str, str]) -> tuple[str, BaseHTTPResponse]:
         url = self._file.url
         secret = self._api.authorization
         for _ in range(REDIRECTS_MAX + 1):
@@ -84,8 +85,8 @@ class Download:
             url = target
         raise CommandError(f"{self._file.url} redirects more than {REDIRECTS_MAX} times")
 
-    def _store(self, url: str, answer: HTTPResponse, offset: int) -> None:
-        self._check_size(offset + (answer.length or 0))
+    def _store(self, url: str, answer: BaseHTTPResponse, offset: int) -> None:
+        self._check_size(offset + (answer.length_remaining or 0))
         with self.path.open("ab") as file:
             file.truncate(offset)
             while piece := read(url, answer, PIECE_BYTES):

@@ -23,11 +23,10 @@ import time
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
-from hashlib import file_digest
-from http.client import HTTPException
+from hashlib import sha256
 from itertools import cycle, repeat
 
-from node.client.rest import connection_to
+from node.client.rest import Connection, NodeSilent
 from node.protocol.model.lfs import LargeFile
 from node.service.lfs.small_uploads import SMALL_BYTES_MAX
 from tests.support.cluster.lab import Lab, lab
@@ -73,12 +72,13 @@ class Run:
         for node in nodes:
             wipes = self.counts["disks lost"]
             status = 0
+            path = f"/{NAME}.git/info/lfs/objects/{file.sha256}"
             with (
-                closing(connection_to(self.cluster.node(node).url, 40)) as to,
-                suppress(OSError, HTTPException),
+                closing(Connection(self.cluster.node(node).url, 40)) as to,
+                suppress(NodeSilent),
+                to.request("PUT", path, {}, content) as put,
             ):
-                to.request("PUT", f"/{NAME}.git/info/lfs/objects/{file.sha256}", content)
-                status = to.getresponse().status
+                status = put.status
             self.counts[f"answered {status or 'nothing'}"] += 1
             if status == 200:
                 return self._check_disks(file, wipes)
@@ -135,10 +135,12 @@ class Run:
 
     def download_all(self, node: int) -> None:
         for file in self.acknowledged:
-            with closing(connection_to(self.cluster.node(node).url, 40)) as connection:
-                connection.request("GET", f"/{NAME}.git/info/lfs/objects/{file.sha256}")
-                answer = connection.getresponse()
-                if file_digest(answer, "sha256").hexdigest() != file.sha256:
+            path = f"/{NAME}.git/info/lfs/objects/{file.sha256}"
+            with (
+                closing(Connection(self.cluster.node(node).url, 40)) as connection,
+                connection.request("GET", path, {}) as answer,
+            ):
+                if sha256(answer.read()).hexdigest() != file.sha256:
                     self.wrong.append(f"node-{node} does not serve {file.sha256}: {answer.status}")
             self.counts["downloads"] += 1
 
