@@ -170,10 +170,7 @@ class Source:
         """Whether the repository exists, and has not changed since this position."""
 
         def is_empty(answer: Response) -> bool:
-            if answer.read(1):
-                return False
-            answer.check_complete()
-            return True
+            return not answer.read(1)
 
         return bool(self._find(f"/{repository}?unless={position.digest}", repository, is_empty))
 
@@ -183,7 +180,6 @@ class Source:
             self._received.seek(0)
             while piece := answer.read(BLOCK_BYTES):
                 self._received.write(piece)
-            answer.check_complete()
             self._received.truncate()
         return self._received.tell()
 
