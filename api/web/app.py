@@ -18,11 +18,10 @@ from api.hosts import check_host
 from api.problems import Problem, problem
 from api.rate_limiter import RateLimiter
 from api.rest import public_keys
-from api.web import addresses, authorization, error_pages, go_import, static
+from api.web import addresses, authorization, error_pages, go_import, static, unsent
 from api.web.account import sign_in
 from api.web.frame import framed
 from api.web.page_request import NotFound, Page, PageRequest, templates
-from api.web.pulls import forms as pull_forms
 from api.web.statuses import with_statuses
 from api.web.streaming import PageStream
 from node.common import manual
@@ -99,10 +98,10 @@ class Web:
         except Exception as error:
             await stream.stop()
             if not isinstance(error, Elsewhere):
-                return await pull_forms.not_sent(req, error) or error_pages.page(req, error)
+                return await unsent.page(req, error) or error_pages.page(req, error)
             if not stream.has_begun:
                 try:
-                    await pull_forms.prepare_forwarding(req)
+                    await unsent.prepare_forwarding(req)
                 except Problem as unread:
                     return error_pages.page(req, unread)
                 raise

@@ -3,6 +3,7 @@ confirmation, and actions that can widen access require re-entering the token. T
 already checked the form's origin, and the service decides whether the action is allowed.
 """
 
+import re
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass, field
@@ -16,12 +17,12 @@ from api.problems import Problem, problem, shortened
 from api.request_log import log_entry_of
 from api.rest.outcomes import note
 from api.server.middleware import noted
-from api.web.page_request import Page, PageRequest
+from api.web.page_request import Page, PageRequest, invalid_form
 from api.web.paging import position
 from node.access.records import RecordRefused, RepositoryRecord
 from node.access.rules import Credential, Ruling
 from node.membership.upgrade import UpgradeRefused
-from node.ports.errors import AccessRefused, Busy, QuotaExceeded, ReadUnavailable
+from node.ports.errors import AccessRefused, Busy, NodeError, QuotaExceeded, ReadUnavailable
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import NameRefused, check_writable_ref
@@ -31,6 +32,8 @@ ROWS_MAX = 200
 MESSAGE_LENGTH_MAX = 400
 
 Fields = Mapping[str, str]
+
+_PUBLIC_KEY = re.compile(r"\s*(ssh|ecdsa|sk)-(?!.*PRIVATE KEY)", re.DOTALL)
 
 
 @dataclass(slots=True, eq=False)
@@ -43,6 +46,8 @@ class NotDone(Exception):
     """The name of the invalid field."""
     push: str = ""
     """If the change's outcome is unknown, the URL where the user can look it up."""
+    is_final: bool = False
+    """Whether the same form would always be refused."""
 
     @property
     def unknown(self) -> bool:
@@ -51,8 +56,7 @@ class NotDone(Exception):
 
 @dataclass(frozen=True, slots=True)
 class SubmittedForm:
-    """A submitted form, kept so that it can be shown again.
-    Templates never print its ``token`` field."""
+    """A submitted form, kept so that it can be shown again."""
 
     fields: Fields = field(default_factory=dict)
     why: NotDone | None = None
@@ -87,7 +91,7 @@ async def submit(
     If the change is refused, ``show`` renders the page and the reason."""
     fields = await req.form()
     if (what := fields.get("do", "")) not in changes:
-        raise problem("invalid-request", "The form data is invalid. Reload the page and try again.")
+        raise invalid_form()
     try:
         with refusals(req, at):
             result = await changes[what](req, fields) or redirect(
@@ -96,11 +100,25 @@ async def submit(
     except Unconfirmed as question:
         return question.page
     except NotDone as why:
-        return await show(req, SubmittedForm(fields, why))
+        try:
+            return await show(req, SubmittedForm(without_secrets(fields), why))
+        except NodeError:  # the page may need the majority that the change has lacked
+            raise why from None
     if req.notes and isinstance(result, RedirectResponse):
         req.found = None  # the repository may be gone
         return req.page("done.html", "Done", following=result.headers["location"])
     return result
+
+
+def without_secrets(fields: Fields) -> Fields:
+    """Returns the fields that a page may print again."""
+    secrets = {"account", "token", "target_token"}
+    action = fields.get("do")
+    if action == "mirror" and "@" in fields.get("url", ""):
+        secrets.add("url")
+    if action == "key" and not _PUBLIC_KEY.match(fields.get("key", "")):
+        secrets.add("key")
+    return {name: value for name, value in fields.items() if name not in secrets}
 
 
 def record_of(req: PageRequest) -> str:

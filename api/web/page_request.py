@@ -1,6 +1,7 @@
 """An authorized request to the web UI, and the results that its handler can return."""
 
 import asyncio
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import datetime
@@ -12,7 +13,7 @@ from urllib.parse import parse_qsl, quote, urlsplit
 from jinja2 import Environment
 from starlette.requests import Request
 
-from api.problems import problem
+from api.problems import Problem, problem
 from api.rest.bodies import read_body
 from api.site import base_url
 from api.sub_path import root_of
@@ -36,9 +37,15 @@ SPENT = "gitquorum.spent"
 
 FORM_BYTES_MAX = 16 * 1024
 FIELDS_MAX = 64
+PULL_FORM_BYTES_MAX = 2 * 1024**2
+PULL_FIELDS_MAX = 2048
 PAGE_ROWS = 50
 
 CONFIRMATION_COOKIE = "gitquorum-confirmed"
+
+_FIELDS = "gitquorum.form"
+"""The key of the form's fields in the ASGI scope."""
+_PULL_PATH = re.compile(r"/[^/]+/[^/]+/pull/.")
 
 
 @cache
@@ -147,6 +154,11 @@ class PageRequest:
     def here(self) -> str:
         """The address of the requested page, without its query."""
         return self.root + quote(self.request.scope["path"])
+
+    @property
+    def is_about_pull(self) -> bool:
+        """Whether the address belongs to a pull request, or to the form that opens one."""
+        return bool(_PULL_PATH.match(self.request.scope["path"]))
 
     @property
     def site_url(self) -> str:
@@ -266,11 +278,21 @@ class PageRequest:
             len(rows) > page * PAGE_ROWS,
         )
 
-    async def form(
-        self, bytes_max: int = FORM_BYTES_MAX, fields_max: int = FIELDS_MAX
-    ) -> Mapping[str, str]:
-        """Returns the fields of a POST. The authorizer has already checked its origin.
+    async def form(self) -> Mapping[str, str]:
+        """Returns the fields of a POST. A body can be read only once, so the result is kept.
         Raises ``Problem``."""
+        scope = self.request.scope
+        if _FIELDS not in scope:
+            scope[_FIELDS] = None
+            scope[_FIELDS] = await self._read_form()
+        fields: Mapping[str, str] | None = scope[_FIELDS]
+        if fields is None:
+            raise invalid_form()
+        return fields
+
+    async def _read_form(self) -> Mapping[str, str]:
+        bytes_max = PULL_FORM_BYTES_MAX if self.is_about_pull else FORM_BYTES_MAX
+        fields_max = PULL_FIELDS_MAX if self.is_about_pull else FIELDS_MAX
         body = await read_body(
             self.request, bytes_max=bytes_max, timeout_s=self.config.body_timeout_s
         )
@@ -278,11 +300,12 @@ class PageRequest:
         try:
             text = body.decode()
             is_small = len(body) <= FORM_BYTES_MAX
-            return dict(parse(text) if is_small else await asyncio.to_thread(parse, text))
+            pairs = parse(text) if is_small else await asyncio.to_thread(parse, text)
         except ValueError:
-            raise problem(
-                "invalid-request", "The form data is invalid. Reload the page and try again."
-            ) from None
+            raise invalid_form() from None
+        return {
+            name: value.replace("\r\n", "\n") if is_text(name) else value for name, value in pairs
+        }
 
     def render(self, template: str, **values: Any) -> bytes:
         return (
@@ -300,3 +323,12 @@ class PageRequest:
         **values: Any,
     ) -> Page:
         return Page(title, self.render(template, title=title, **values), status, tab, secret=secret)
+
+
+def is_text(name: str) -> bool:
+    """Whether the field of this name holds the title or a text of a pull request."""
+    return name == "title" or name.startswith("body")
+
+
+def invalid_form() -> Problem:
+    return problem("invalid-request", "The form data is invalid. Reload the page and try again.")
