@@ -38,7 +38,7 @@ def _present_name(access: AccessState, change: RecordChange) -> Name | None:
     """Returns the name that the changed record has now. Returns ``None`` if its repository was
     deleted, or had another owner then: a transfer does not reveal whom the previous owner gave
     access."""
-    if "/" not in change.name or not access.lists.enabled:
+    if "/" not in change.name:
         return change.name
     if not (change.repository and access.lists.is_live(change.repository)):
         return None

@@ -282,7 +282,7 @@ async def _resolve_target(access: Access, request: Request, by: Credential, on: 
         request.state.name = name
         return name
 
-    if path.startswith(("/scrub/", "/repair/")) and access.state.lists.enabled:
+    if path.startswith(("/scrub/", "/repair/")):
         lists = access.state.lists
         typed = named(request)
         # Alarms print ids; a name wins over an id.

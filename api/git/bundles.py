@@ -38,10 +38,10 @@ _SHARED: Header = (b"cache-control", b"public, max-age=%d, must-revalidate" % CA
 _PRIVATE: Header = (b"cache-control", b"private, no-store")
 
 
-def offered(service: Service, config: Config, name: RepositoryName, register: Register) -> bool:
+def offered(config: Config, name: RepositoryName, register: Register) -> bool:
     """Whether to advertise bundles."""
     fits = config.bundle_bytes_min <= register.pack_bytes < config.bundles_bytes_max
-    return fits and service.access.state.lists.enabled and not region_of(name)
+    return fits and not region_of(name)
 
 
 async def bundle_list(
@@ -50,7 +50,7 @@ async def bundle_list(
     """Answers ``bundle-uri`` with an absolute URL. A relative URL would inherit the password, which
     git prints on errors."""
     lines = ["bundle.version=1", "bundle.mode=all"]
-    if offered(service, config, name, register):
+    if offered(config, name, register):
         require_first(register.repository)
         with suppress(NodeError):
             bundle = await service.bundles.for_clone(register.repository)

@@ -196,7 +196,7 @@ class SmartHttp:
             pieces = advertise.receive_pack(register, head, user_agent)
         elif _protocol_version(exchange) == 2:
             register = await reads.for_capabilities(self._service, exchange, name, fresh)
-            offered = bundles.offered(self._service, self._config, name, register)
+            offered = bundles.offered(self._config, name, register)
             pieces = iter((head + advertise.upload_pack_v2(register, bundles=offered),))
         else:
             register = await reads.to_fetch(self._service, exchange, name, fresh)

@@ -146,12 +146,7 @@ async def name_of(req: ApiRequest, number: str) -> str:
     number is a hash of the repository's ID and cannot be reversed. So all names are scanned, unless
     the number is cached from a recent response."""
     known = req.backend.numbers.get(number)
-    if (
-        known
-        and req.access_state.lists.complete
-        and req.access_state.lists.is_live(known)
-        and req.may(Right.FETCH, known)
-    ):
+    if known and req.access_state.lists.is_live(known) and req.may(Right.FETCH, known):
         return req.access_state.lists.name_of(known)
     async with _turn(req), aclosing(_names(req, "", None, "")) as pages:
         async for page in pages:
@@ -193,9 +188,8 @@ async def _names(
 ) -> AsyncGenerator[list[tuple[RepoId, RepoId]], None]:
     access = req.access_state
     directory = req.service.directory
-    unlisted = (
-        ACCESS_REPOSITORY.key if req.service.access.open and access.lists.enabled else None
-    )  # also hidden in the native API
+    # The native API hides it too.
+    unlisted = ACCESS_REPOSITORY.key if req.service.access.open else None
     reach = within or await directory.reach(access, req.who)
     async with aclosing(
         directory.names(owner and f"{access.present_owner(owner)}/", reach, after)

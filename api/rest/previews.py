@@ -17,7 +17,6 @@ from node.answers.previews import FILES_LISTED_MAX, DeletionPreview, LargeFileSe
 from node.catalog import wiki_edits
 from node.config import Config
 from node.facade import Service
-from node.protocol.features import Feature
 from node.protocol.model.lfs import LargeFile
 from node.protocol.model.register import Register
 from node.service.read.reads import Consistency
@@ -35,7 +34,6 @@ Commits = Annotated[
 class PreviewRoutes:
     def __init__(self, service: Service, config: Config) -> None:
         self._service = service
-        self._config = config
         self.router = RestRouter(tags=["repositories"], route_class=TaggedRoute)
         one = "/repos/{owner}/{repo}"
         problems = ("bad-name", "repository-absent", *FRESHNESS_PROBLEMS)
@@ -88,7 +86,7 @@ class PreviewRoutes:
             raise problem("read-unavailable", "This node cannot confirm the settings of the trash.")
         access = self._service.access.state
         repo_id = access.lists.shown(register)
-        days = 0 if permanent == "true" or name.owner_id == SYSTEM else self._trash_days()
+        days = 0 if permanent == "true" or name.owner_id == SYSTEM else access.lists.trash_days
         wiki = wiki_edits.wiki_of(access, repo_id)
         shown = DeletionPreview(
             repo_id=repo_id,
@@ -101,15 +99,6 @@ class PreviewRoutes:
             ),
         )
         return answer(shown)
-
-    def _trash_days(self) -> int:
-        """The setting counts until the list of repositories exists.
-        A deletion creates that list if the level allows it."""
-        lists = self._service.access.state.lists
-        if lists.enabled:
-            return lists.trash_days
-        level = self._service.status.state().levels.active
-        return self._config.trash_days if Feature.REPOSITORY_LIST.allowed_at(level) else 0
 
 
 def _file_set(files: Sequence[LargeFile]) -> LargeFileSet:

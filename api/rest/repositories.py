@@ -132,7 +132,7 @@ class RepositoryRoutes:
 
         def readable(repository: RepoId) -> bool:
             access = self._service.access
-            if repository == ACCESS_REPOSITORY.key and access.open and access.state.lists.enabled:
+            if repository == ACCESS_REPOSITORY.key and access.open:
                 # Hide this internal repository: clients of an open cluster expect only the ones
                 # they created.
                 return False

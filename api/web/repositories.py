@@ -79,7 +79,6 @@ async def index(req: PageRequest) -> Page | Response:
         page=page,
         more=more,
         after=after,
-        has_trash=lists.enabled,
         following=following,
         creates=may_create(req),
     )

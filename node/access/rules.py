@@ -104,7 +104,7 @@ def rights(access: AccessState, holder: str, on: Name) -> Iterator[tuple[Right, 
 
 def is_guest(access: AccessState, holder: str, repository: RepoId) -> bool:
     """Whether ``holder`` has no right on the repository beyond what its visibility gives."""
-    name = access.lists.subject(repository) if access.lists.enabled else repository
+    name = access.lists.subject(repository)
     return not any(_roles(access, holder, name))
 
 
@@ -501,7 +501,7 @@ def decide(
     key = on if isinstance(on, str) else on.key
     creates = isinstance(on, Creation)
     shown = requested_name(on).key if isinstance(on, RepositoryName) else key
-    on = access.lists.subject(key) if access.lists.enabled else key
+    on = access.lists.subject(key)
 
     who = identify(access, credential, now, on, shown)
     if credential.only:
@@ -552,7 +552,7 @@ def hidden(who: Who, repository: Name) -> Decision:
 def right_of(access: AccessState, who: Who, on: Name) -> Right:
     """Returns a client's right on ``on``, for filtering lists.
     Pass a repository's ID, and a ``who`` from this state."""
-    name = access.lists.subject(on) if access.lists.enabled else on
+    name = access.lists.subject(on)
     return min(who.may, _highest(access, who.holder, name))
 
 

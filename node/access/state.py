@@ -319,7 +319,7 @@ class AccessState:
 
     def repository(self, repository: str) -> RepositoryRecord:
         """Returns the settings of the repository with this id."""
-        return self.named(self.lists.subject(repository) if self.lists.enabled else repository)
+        return self.named(self.lists.subject(repository))
 
     def named(self, name: str) -> RepositoryRecord:
         """Returns the settings stored under this name, whether or not such a repository exists."""

@@ -258,7 +258,7 @@ class Lists:
 
     def name_of(self, repository: str, default: str = "") -> str:
         """Returns the current name of the repository with this id, or its last one."""
-        listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
+        listing = self.entries.get(repository, NO_ENTRY).listing
         return (listing.name or repository) if listing else (default or repository)
 
     def shown(self, register: Register) -> str:
@@ -268,7 +268,7 @@ class Lists:
 
     def home_id(self, repository: str) -> RepoId:
         """Returns the id of an outpost's home. Any other id is returned unchanged."""
-        listing = self.entries.get(repository, NO_ENTRY).listing if self.enabled else None
+        listing = self.entries.get(repository, NO_ENTRY).listing
         return RepoId((listing and listing.outpost_of) or repository)
 
     def outpost(self, repository: str) -> Outpost | None:
@@ -280,7 +280,7 @@ class Lists:
     def named(self, register: Register) -> RepositoryName:
         """Returns what ``resolve`` would return for the repository's current name."""
         name = RepositoryName.parse(self.shown(register))
-        return Resolved(name.owner, name.name, register.repository, name) if self.enabled else name
+        return Resolved(name.owner, name.name, register.repository, name)
 
     def holder(self, name: str) -> RepoId | None:
         """Returns the live repository that currently has this name."""
@@ -291,7 +291,8 @@ class Lists:
         return None
 
     def is_live(self, repository: str) -> bool:
-        """Whether clients may use this id."""
+        """Whether clients may use this id. Until the list is complete, an id without an entry
+        counts as live, so that no background job takes its repository for a deleted one."""
         listing: Listing | None = self.entries.get(repository, NO_ENTRY).listing
         if listing:
             return listing.state == "live"
@@ -311,8 +312,6 @@ class Lists:
     def resolve(self, name: RepositoryName, via: str = "") -> RepositoryName:
         """Resolves a name at this version only.
         Requests use ``Access.resolve``, which fetches a newer version if needed."""
-        if not self.enabled:
-            return name
         asked = requested_name(name)
         via = via or (name.via if isinstance(name, Resolved) else "")
         repository = self.id_of(via or asked.key)

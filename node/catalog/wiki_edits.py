@@ -60,15 +60,7 @@ def wiki_of(access: AccessState, name: str) -> RepoId | None:
         RepoId(f"{each}/{rest}{WIKI_SUFFIX}")
         for each in access.names_of(access.present_owner(owner))
     )
-    lists = access.lists
-    return next(
-        (
-            each
-            for each in names
-            if lists.holder(each) or (not lists.complete and each in access.records)
-        ),
-        None,
-    )
+    return next(filter(access.lists.holder, names), None)
 
 
 def is_admin(access: AccessState, who: Who, wiki: RepoId) -> bool:
@@ -271,14 +263,14 @@ def deleted(access: AccessState, who: Who, repository: RepoId, step: Transition)
         own_step = replace(step, previous=_shown(access.lists, found), key=None)
         tags |= naming.deleted(access.updated(tags), wiki, own_step)
         return Followed(tags, (f"the wiki {found} was moved to the trash too",), wiki)
-    patch, note = left_behind(access, step.previous, found)
+    patch, note = _left_behind(access, step.previous, found)
     for name, record in edited(access, patch).items():
         tags[tag_of(name)] = encode(record) if record else None
         tags |= naming.touched(access.lists, name)
     return Followed(tags, (note,))
 
 
-def left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str, object], str]:
+def _left_behind(access: AccessState, name: str, wiki: RepoId) -> tuple[dict[str, object], str]:
     """Returns the patch and the note for a wiki that outlives its repository. The deletion of a
     private repository hides nothing, so a failed import that removes its own new repository leaves
     an older namesake alone."""

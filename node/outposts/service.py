@@ -112,7 +112,6 @@ class OutpostService:
                 f"the home region of {requested_name(name)} is {region}; "
                 "an outpost must be in another region"
             )
-        await self._writer.enable(actor)
         await catalog.confirm(name)
         home = await self._cluster.locator.find(name.key, fresh=True)
         if not home.exists:
@@ -139,10 +138,6 @@ class OutpostService:
                 return outposts.abandoned(access.lists, access.lists.home_id(name.key), outpost)
             return outposts.changed(access.lists, name.key, replace(outpost, state="removing"))
 
-        if not self._catalog.enabled:
-            await self._catalog.refresh()
-        if not self._catalog.enabled:
-            raise RecordRefused(f"{requested_name(name)} has no outposts")
         who = await admit()
         await self._transitions.change(who.name, edit, admit)
 

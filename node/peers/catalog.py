@@ -246,6 +246,15 @@ class Catalog:
             return listing.voters
         return None if self.complete else self.founders
 
+    def require_complete(self) -> None:
+        """Guards a caller that takes an unlisted repository for an absent one.
+        Raises ``ReadUnavailable``."""
+        if not self.complete:
+            raise ReadUnavailable(
+                "this node does not have the complete list of repositories yet; try again, "
+                "or ask another node"
+            )
+
     async def refresh(self) -> None:
         """Loads the lists, including every write that was acknowledged before this call.
         Raises ``ReadUnavailable``."""

@@ -129,13 +129,11 @@ class Locator:
 
     def _candidates(self, repository: RepoId, *, everywhere: bool) -> Iterator[NodeId]:
         yield self._config.me
-        # Without lists, this node stores every repository, and peers may be too old for this query.
-        if self._catalog.enabled:
-            if voters := self.known.get(repository):
-                yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
-            if everywhere:
-                yield from self._catalog.wanted(repository)
-                yield from self._nodes.others
+        if voters := self.known.get(repository):
+            yield from self.ranked(repository, self._peers.others.intersection(voters.nodes))
+        if everywhere:
+            yield from self._catalog.wanted(repository)
+            yield from self._nodes.others
 
     async def _query(self, node: NodeId, question: Locate) -> Sequence[Location]:
         try:

@@ -80,7 +80,7 @@ class Survey:
         Otherwise loads this node's own copy of the list."""
         self._replicas.check()
         await self._catalog.source.load()
-        if refresh and self._catalog.enabled:
+        if refresh:
             with suppress(NodeError, TimeoutError):
                 async with asyncio.timeout(REFRESH_S):
                     await self._catalog.refresh()

@@ -104,7 +104,7 @@ class NodeRouting:
         """Pins the repository if this node serves it, and returns whether it did. If ``read`` is
         set, a read replica qualifies too. The node keeps a pinned copy until ``unpin`` is called,
         even if a handover replaces the node."""
-        serves = not self._cluster.catalog.enabled or await self._serves(repository, read)
+        serves = await self._serves(repository, read)
         if serves:
             self._locator.pins[repository] += 1
         return serves
@@ -160,7 +160,6 @@ class NodeRouting:
         healthy node has none. Every node has the access records. A read replica that is behind
         keeps its reads, as it must fetch the same data anyway."""
         replica = self._replicas.peek(repository)
-        catalog = self._cluster.catalog
         cause = self._degradation.cause_for(replica, waited_s)
         if cause is None:
             return []
@@ -169,7 +168,7 @@ class NodeRouting:
             nodes = self._cluster.nodes.members_of(self._cluster.nodes.region)
             read = True
         elif replica is None:
-            nodes = () if catalog.enabled else catalog.founders.nodes
+            nodes = ()
         else:
             nodes = replica.voters.nodes if replica.votes or cause is not Cause.BEHIND else ()
         return self._best_first(repository, self._degradation.better(cause, nodes), write=not read)
@@ -231,7 +230,7 @@ class NodeRouting:
     def defers(self, repository: RepoId) -> bool:
         """Whether this node votes on the repository, and another live voter is ranked before it."""
         replica = self._replicas.peek(repository)
-        if not self._cluster.catalog.enabled or replica is None or not replica.votes:
+        if replica is None or not replica.votes:
             return False
         return self._locator.first(repository, replica.voters.nodes) != self._env.config.me
 

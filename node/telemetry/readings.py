@@ -137,9 +137,8 @@ def of_sizes(config: Config, usage: Usage) -> Iterator[Reading]:
 
 
 def of_moves(transfers: Transfers, catalog: Catalog) -> Iterator[Reading]:
-    """A cluster without lists does not place repositories, so it has nothing to count."""
     progress = transfers.progress
-    if progress.version or (catalog.loaded and not catalog.enabled):
+    if progress.version:
         yield Reading("under_replicated", progress.under_replicated)
         yield Reading("read_replicas", progress.read_replicas)
         yield Reading("moves_pending", sum(progress.incoming.values()))

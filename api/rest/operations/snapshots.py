@@ -23,7 +23,7 @@ from api.streams import ByteStream
 from node.facade import Service
 from node.ports.large_files import truncated_on_error
 from node.ports.stored import Stored
-from node.protocol.model.ids import Digest, NodeId
+from node.protocol.model.ids import Digest
 from node.protocol.model.refs import RefTable
 from node.protocol.recovery.snapshot import REFS_PER_PAGE, Snapshot
 from node.service.read.reads import Consistency
@@ -77,13 +77,7 @@ class SnapshotRoutes:
     async def copies(self, after: str = "", name: str = "", fresh: bool = False) -> Response:
         """Returns a page of the list of repositories, with the state of this node's copy of
         each."""
-        page = await self._service.snapshots.copies(after, name=name, fresh=fresh)
-        if page is None:
-            raise problem(
-                "no-such-path",
-                "This cluster has no list of repositories: every node stores all of them.",
-            )
-        return _json(page)
+        return _json(await self._service.snapshots.copies(after, name=name, fresh=fresh))
 
     async def stored_refs(self, name: Name) -> Response:
         """The refs of this node's own copy."""
@@ -91,11 +85,10 @@ class SnapshotRoutes:
         return _stream(_object_ids(refs), "application/json")
 
     async def known(self, member: str, since: Since = 0) -> Response:
-        """Returns a page of repository ids.
-        If the cluster keeps no list of repositories, reads ``member``'s journal."""
+        """Returns a page of repository ids. It is the same for every ``member``."""
         if member not in self._service.snapshots.signers.keys:
             raise problem("no-such-path")
-        return _json(await self._service.snapshots.known(NodeId(member), since))
+        return _json(await self._service.snapshots.known(since))
 
     async def snapshot(self, name: Name, local: Local, unless: str = "") -> Response:
         """Streams the current state, one page per line. Answers 204 if its digest is ``unless``.

@@ -12,14 +12,12 @@ from api.web.pushes.push_rows import push_rows
 from node.access.records import ACCESS_REPOSITORY
 from node.access.rules import CLUSTER, Right
 from node.common import timeline
-from node.ports.errors import ReadUnavailable, RepositoryAbsent
 from node.ports.journal import TransactionRecord
 from node.protocol.consensus.outcome import Base
 from node.protocol.model.change import RefUpdate
 from node.protocol.model.ids import ZERO_OID
 from node.protocol.model.names import BadIdentifier, RepositoryName, check_txn_id
 from node.service.cluster.overview import Push
-from node.service.read.reads import Consistency
 from node.workers.links import Links
 
 REFS_SHOWN = 100
@@ -108,7 +106,7 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
     if record.repository == ACCESS_REPOSITORY.key or not req.has_role(record.repository):
         return found
     name = RepositoryName.parse(record.repository)
-    found["links"] = await _links(req, name)
+    found["links"] = _links(req, name)
     if record.position is not None:
         since = record.position.version - 1
         for entry in await req.service.inspector.history(name, since, 1, earlier=admin):
@@ -121,14 +119,8 @@ async def _for_readers(req: PageRequest, record: TransactionRecord, admin: bool)
     return found
 
 
-async def _links(req: PageRequest, name: RepositoryName) -> Links | None:
+def _links(req: PageRequest, name: RepositoryName) -> Links | None:
     """Returns the repository's links, or ``None`` if it has no page now.
     Looks up the display name: ``name`` is lowercase."""
     lists = req.service.access.state.lists
-    if lists.complete:
-        return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None
-    try:
-        register = await req.service.reads.read(name, Consistency.LOCAL)
-        return Links(register.name, root=req.root)
-    except (RepositoryAbsent, ReadUnavailable):
-        return None
+    return Links(lists.name_of(name.key), root=req.root) if lists.is_live(name.key) else None

@@ -312,7 +312,7 @@ class Access:
                 await self.load()
             except NodeError:
                 return Resolved(name.owner, name.name, name.key, name, unconfirmed=True)
-        if not catalog.enabled or name.key == ACCESS_REPOSITORY.key:
+        if name.key == ACCESS_REPOSITORY.key:
             return name
 
         known = catalog.lists.id_of(self.state.detour(name.key) or name.key)
@@ -383,7 +383,6 @@ class Access:
         if self.open:
             if (
                 right > Right.READ
-                and self._catalog.enabled
                 and (on if isinstance(on, str) else on.key) == ACCESS_REPOSITORY.key
             ):
                 return Decision(

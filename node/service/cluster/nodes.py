@@ -233,7 +233,7 @@ class NodeService:
                 f"{node} already has data: start it with an empty data_dir and "
                 "existing_cluster = true"
             )
-        await self._change(actor, edit)
+        await self._keeper.change(actor, edit)
 
     async def invite(self, actor: str, node: NodeId, record: NodeRecord) -> tuple[str, int]:
         """Returns the invitation, and its expiry time in seconds since 1970."""
@@ -247,7 +247,7 @@ class NodeService:
         now_s = now.earliest_ms // 1000
         text = self._invitation_text(node, record.url, now_s)
         invitation = Invitation(record, text.public_key, text.expires_at_s)
-        await self._change(
+        await self._keeper.change(
             actor, partial(edits.invite, node=node, invitation=invitation, now_s=now_s)
         )
         return text.encode(), invitation.expires_at_s
@@ -258,20 +258,14 @@ class NodeService:
         """Like ``invite``, for a machine that takes the place of a lost member. If an operator
         accepts the data of the ``sources`` as complete, no majority is needed."""
         self._check_may_invite()
+        if not self._nodes.from_list:
+            raise NodeChangeRefused(
+                "this node has no list of nodes yet: ask another node, or make a key with "
+                "gitquorum node-key, and put it into this member's entry in every node.toml"
+            )
         try:
-            if not self._nodes.from_list:
-                await self._begin()
-                await self._change(actor, lambda nodes: nodes)
             await self._keeper.refresh()
-        except (ReadUnavailable, NodeChangeRefused) as error:
-            if not self._nodes.from_list:
-                advice = (
-                    "so make a key with gitquorum node-key, "
-                    "and put it into this member's entry in every node.toml"
-                )
-                raise NodeChangeRefused(
-                    f"this cluster cannot have a list of nodes now ({error}), {advice}"
-                ) from error
+        except ReadUnavailable:
             if not sources:
                 raise
         for each in (node, *sources):
@@ -454,7 +448,7 @@ class NodeService:
                 raise NodeChangeRefused(f"the {node} at {wanted.url} belongs to another cluster")
             if keys == known.public_keys:
                 return await self._move(actor, node, wanted.url, edit)
-        return await self._change(actor, edit)
+        return await self._keeper.change(actor, edit)
 
     async def _move(self, actor: str, node: NodeId, url: str, edit: Edit) -> None:
         await self._check_same_members()
@@ -465,7 +459,7 @@ class NodeService:
             await asyncio.sleep(CONNECT_POLL_S)
         try:
             await self._keeper.refresh()
-            await self._change(actor, edit)
+            await self._keeper.change(actor, edit)
         except NodeError as error:
             raise AddressNotRecorded(
                 f"{self._config.me} now reaches {node} at {url}, but cannot record that without a "
@@ -484,7 +478,7 @@ class NodeService:
             return nodes if update.home is None else edits.set_home(nodes, update.home)
 
         await self._begin()
-        await self._change(actor, edit)
+        await self._keeper.change(actor, edit)
 
     async def remove(self, actor: str, node: NodeId) -> None:
         await self._begin()
@@ -502,7 +496,7 @@ class NodeService:
                 raise NodeChangeRefused("the list of nodes has changed meanwhile: try again")
             return edits.remove(nodes, node)
 
-        await self._change(actor, edit)
+        await self._keeper.change(actor, edit)
 
     async def _take_out_of_balancers(self, node: NodeId) -> None:
         """A removed node can serve no client, so its load balancers must drop it first.
@@ -567,25 +561,7 @@ class NodeService:
                 'set quorum to "majority" or "all"'
             )
         await self._keeper.refresh()
-
-    async def _change(self, actor: str, edit: Edit) -> None:
-        edit(self._first_list)
-        await self._check_same_members()
-        await self._writer.enable(actor)
-        await self._keeper.change(actor, edit)
-
-    async def _check_same_members(self) -> None:
-        if not self._nodes.from_list:
-            for peer, pong in (await self._keeper.survey()).items():
-                if pong.members != self._nodes.members:
-                    raise NodeChangeRefused(
-                        f"{peer} and {self._config.me} list different members: "
-                        "fix their node.toml first"
-                    )
-
-    @property
-    def _first_list(self) -> NodeList:
-        return self._nodes.first_list(self._config.replicas)
+        self._cluster.catalog.require_complete()
 
     @property
     def _now_s(self) -> int:

@@ -228,7 +228,7 @@ class MirrorService:
     def _samples(self, mirror: Hook) -> list[str]:
         """Returns a few of the repositories that the mirror covers."""
         found = _named(mirror)
-        for pattern in mirror.repos if self._catalog.complete else ():
+        for pattern in mirror.repos:
             if pattern.endswith("*"):
                 prefix = pattern.removesuffix("*")
                 names = (name for name, _ in self._catalog.names(prefix, SAMPLES_MAX))

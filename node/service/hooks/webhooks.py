@@ -20,7 +20,6 @@ from node.access.hooks.hooks import (
     IMPORTED_MAX,
     OPERATOR,
     SECRET_BYTES_MAX,
-    Deleted,
     Format,
     Hook,
     HookName,
@@ -148,7 +147,7 @@ class HookService:
         ]
         level = self._levels.current.active
         owned = Feature.OWNED_HOOKS.allowed_at(level)
-        absent = await self._absent(by, repos) if owned else {}
+        absent = await self._absent(by, repos) if owned else []
 
         def wished(access: AccessState, who: Who) -> Changed:
             now = self._clock.bounds()
@@ -169,12 +168,7 @@ class HookService:
                 format_=format_,
             )
             if owned:
-                past = tuple(
-                    Deleted(each, version, now.best_ms)
-                    for each, version in absent.items()
-                    if version
-                )
-                hook = msgspec.structs.replace(hook, owned=True, deleted=past)
+                hook = msgspec.structs.replace(hook, owned=True)
             _check_room(access, hook, level)
             made[:] = [completed(hook)]
             return {record: made[0]}
@@ -190,23 +184,16 @@ class HookService:
         assert outcome is not None, "a new hook is always a change"
         return made[0], outcome
 
-    async def _absent(self, by: Credential, repos: Sequence[str]) -> dict[str, int]:
+    async def _absent(self, by: Credential, repos: Sequence[str]) -> list[str]:
         """Returns the names that no repository has. The hook goes to the next repository of such a
-        name, so it needs an admin of the owner. Without a complete list, each name is mapped to its
-        last deletion, which must not end the new hook."""
-        absent = {}
+        name, so it needs an admin of the owner."""
+        absent = []
         for name in (each for each in repos if "/" in check_pattern(each)):
             resolved = await self._access.resolve(RepositoryName.parse(name), by)
             # Others must not learn whether it exists.
             await self._access.require(by, Right.ADMIN, resolved)
-            lists = self._access.state.lists
-            exists, deleted_at = (
-                (lists.is_live(resolved.key), 0)
-                if lists.complete
-                else await self._edits.last_deletion(resolved)
-            )
-            if not exists:
-                absent[name] = deleted_at
+            if not self._access.state.lists.is_live(resolved.key):
+                absent.append(name)
         return absent
 
     async def update(self, by: Credential, name: str, **fields: object) -> Outcome | None:
@@ -295,7 +282,7 @@ class HookService:
         hooks, states.next = await self.visible(by, repository, after, limit)
         access = self._access.state
         hook_ids = [id_of(*each) for each in hooks]
-        elsewhere = await self._sender.statuses(hook_ids) if access.lists.enabled else ()
+        elsewhere = await self._sender.statuses(hook_ids)
         progress = HookReports(
             self._sender, (self._sender.status(hook_ids), *elsewhere) if hooks else ()
         )

@@ -93,13 +93,11 @@ class Directory:
         self._replicas.check()
         page: list[tuple[RepoId, RepoId]] = []
         work = 0
-        if not self._catalog.complete:
-            reach = EVERYTHING
         for text, is_prefix in reach.parts(prefix, after):
             reached: str | None = max(after, text)
             while reached is not None:
                 if is_prefix:
-                    names = await self._below(text, reached)
+                    names = self._below(text, reached)
                     reached = names[-1][0] if names else None
                     work += max(len(names), PREFIX_COST)
                 else:
@@ -114,14 +112,10 @@ class Directory:
                     await asyncio.sleep(0)
         yield page
 
-    async def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
-        if self._catalog.complete:
-            access = ACCESS_REPOSITORY.key
-            own = [(access, access)] if after < access else []
-            names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
-        else:
-            rows = await self._storage.journal.repositories(after, NAMES)
-            names = [(row.repository, row.repository) for row in rows]
+    def _below(self, prefix: str, after: str) -> list[tuple[RepoId, RepoId]]:
+        access = ACCESS_REPOSITORY.key
+        own = [(access, access)] if after < access else []
+        names = sorted(self._catalog.names(after, NAMES) + own)[:NAMES]
         return [(name, repository) for name, repository in names if name.startswith(prefix)]
 
     def _exactly(self, name: RepoId) -> list[tuple[RepoId, RepoId]]:
@@ -139,17 +133,13 @@ class Directory:
         """Whether this owner has a repository, which may be in the trash."""
         self._replicas.check()
         prefix = f"{owner}/"
-        if await self._below(prefix, after=prefix):
+        if self._below(prefix, after=prefix):
             return True
         return bool(self._catalog.index.having(Kind.TRASH_OWNER, owner, "", 1))
 
     async def located(self, ids: Sequence[RepoId]) -> list[Register]:
         """Returns these repositories without refs, in the given order.
         Omits repositories that do not exist."""
-        if not self._catalog.complete:
-            rows = await self._rows(ids)
-            return [rows[repository] for repository in ids if repository in rows]
-
         lists = self._catalog.lists
         locations = await self._cluster.locator.find_all(ids)
         found = []
@@ -183,10 +173,9 @@ class Directory:
         if not found.exists:
             raise RepositoryAbsent("the repository does not exist")
 
-        target = catalog.wanted(name.key) if catalog.complete else found.voters.nodes
         return (
             replace(found, name=catalog.lists.name_of(name.key, found.name)),
-            sorted(target),
+            sorted(catalog.wanted(name.key)),
             catalog.read_replicas(name.key),
         )
 
@@ -196,7 +185,7 @@ class Directory:
         caller can limit the work."""
         seen = set[RepoId]()
         peers = self._cluster.peers
-        others = peers.others - peers.silent if self._catalog.complete else ()
+        others = peers.others - peers.silent
         feeds = [_Feed(node, Latest(None, ROWS)) for node in (self._config.me, *others)]
         await asyncio.gather(*map(self._refill, feeds))
 

@@ -13,8 +13,6 @@ from math import inf
 from typing import NamedTuple, TypeVar
 from weakref import WeakValueDictionary
 
-import structlog
-
 from node.access.basis import present_basis, require_basis
 from node.access.changes import SettingChange, changes_of
 from node.access.credentials.new_tokens import PURGED_MAX, new_token, with_tokens
@@ -34,7 +32,6 @@ from node.access.edit import (
     stamped,
     storable,
 )
-from node.access.hooks.hooks import Deleted
 from node.access.offboarding.dependents import demotion_notes, require_settled, stopped_notes
 from node.access.parts import ID_BYTES
 from node.access.records import (
@@ -49,16 +46,15 @@ from node.access.records import (
 )
 from node.access.rules import CLUSTER, Credential, Right, Ruling, Target, Who, client_of, right_of
 from node.access.state import AccessState
-from node.catalog import hook_edits, restoration, wiki_edits
+from node.catalog import restoration, wiki_edits
 from node.catalog.repository_edits import DAY_MS, Tags, touched
 from node.common.combiner import Combiner
 from node.common.tasks import Tasks
-from node.ports.errors import AccessRefused, Busy, NodeError, ReadUnavailable, RepositoryAbsent
+from node.ports.errors import AccessRefused, Busy, RepositoryAbsent
 from node.ports.journal import LevelStore
 from node.protocol.consensus.outcome import Outcome, OutcomeKind
 from node.protocol.model.ids import RefName
 from node.protocol.model.names import RepositoryName
-from node.protocol.model.object_format import ObjectFormat
 from node.protocol.model.refs import Ref
 from node.service.access.authorizer import Access, undecided
 from node.service.read.reads import Consistency, Reads
@@ -81,9 +77,6 @@ than other edits do."""
 TOKEN_WRITES_MAX = 8
 """For how many holders at once one client's tokens are written.
 The rest of ``WAITING_MAX`` is left for its other edits."""
-FORGET_S = 2.0
-"""How long the reply to a deletion waits for the repository's access record to be removed.
-The removal then continues."""
 
 _T = TypeVar("_T")
 Patch = Mapping[str, object]
@@ -93,8 +86,6 @@ Needed = Mapping[Name, Right]
 """The rights that an edit requires. There is always at least one."""
 _TokenQueue = tuple[Credential, Name, str]
 """The credential, the holder and the client of the requests for tokens that can share a write."""
-
-log = structlog.get_logger()
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,10 +131,8 @@ class AccessEdits:
         self._levels = levels
         self._access = access
         self._reads = reads
-        self._writes = writes
         self._writer = writer
         self._issuers = issuers
-        self._tasks = tasks
         self._turns: WeakValueDictionary[Name, asyncio.Lock] = WeakValueDictionary()
         self._waiting: Counter[str] = Counter()
         self._waiting_tokens: Counter[str] = Counter()
@@ -361,112 +350,6 @@ class AccessEdits:
         outcome = await self.change(by, {holder: Right.ADMIN}, wished)
         return [result_of(number) for number in range(len(wishes))]
 
-    async def create(
-        self,
-        name: RepositoryName,
-        *,
-        by: Credential,
-        head: RefName | None,
-        key: str | None,
-        parent: str = "",
-        object_format: ObjectFormat | None = None,
-    ) -> Outcome:
-        """Create a repository before the repository list is enabled.
-        A deleted namesake's settings are not inherited."""
-        await self._access.require(by, Right.ADMIN, name.owner_id)
-        create = partial(
-            self._writes.create,
-            name,
-            by=by,
-            head=head,
-            key=key,
-            parent=parent,
-            object_format=object_format,
-        )
-        if self._access.open:
-            return await create()
-        # No quorum read is needed: the coordinator verifies that the name is new.
-        if not await self._writes.deleted_at(name):
-            outcome = await create(after=0)
-            if outcome.kind is not OutcomeKind.REJECTED or not await self._writes.deleted_at(name):
-                return outcome
-        return await create(after=await self._forget(by, name))
-
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        """Delete a repository, then its tokens, grants and hooks, in a cluster without lists.
-        ``create`` removes leftovers."""
-        notes = await self._hide_wiki(by, name)
-        outcome = await self._writes.delete(name, by=by, key=key)
-        if outcome.kind is OutcomeKind.COMMITTED and not self._access.open:
-            await asyncio.wait(
-                [self._tasks.spawn(self._forget_or_report(by, name))], timeout=FORGET_S
-            )
-        return with_notes(outcome, notes)
-
-    async def _hide_wiki(self, by: Credential, name: RepositoryName) -> list[str]:
-        """Hides a repository's wiki before the repository is deleted, so that a crash in between
-        leaves it hidden too."""
-        wiki = wiki_edits.wiki_of(self._access.state, name.key)
-        if not wiki:
-            return []
-        notes: list[str] = []
-
-        def wished(access: AccessState, _: Who) -> Changed:
-            patch, note = wiki_edits.left_behind(access, name.key, wiki)
-            notes[:] = [note]
-            return edited(access, patch)
-
-        outcome = await self.change(by, {name.key: Right.ADMIN}, wished)
-        if outcome and outcome.kind is not OutcomeKind.COMMITTED:
-            raise ReadUnavailable(
-                f"nothing was deleted, because the wiki {wiki} could not be made private: "
-                f"{outcome.reason}"
-            )
-        return notes
-
-    async def _forget_or_report(self, by: Credential, name: RepositoryName) -> None:
-        try:
-            await self._forget(by, name)
-        except NodeError as error:
-            log.warning("access record not removed", repository=name.key, reason=str(error))
-
-    async def _forget(self, by: Credential, name: RepositoryName) -> int:
-        """Remove the settings record of a deleted repository. This reads the record, checks that
-        the repository is absent, and removes the record only if it is unchanged. So if two
-        creations race, the loser cannot remove the winner's settings.
-
-        Return the version of the last deletion, or 0. A later deletion may leave another record
-        behind."""
-        for _ in range(TRIES):
-            exists, deleted_at = await self.last_deletion(name)
-            if exists or not deleted_at:
-                return deleted_at
-            await self._access.require_fresh()
-            old = self._access.refs
-            hooks = hook_edits.retired(
-                self._access.state, Deleted(name.key, deleted_at, self._access.time.best_ms)
-            )
-            if tag_of(name.key) not in old and not hooks:
-                return deleted_at
-            if (await self.last_deletion(name)) != (False, deleted_at):
-                continue
-            outcome = await self._write(
-                by, {name.key: Right.ADMIN}, {name.key: None}, old, hook_edits.tags_of(hooks)
-            )
-            if outcome.kind is OutcomeKind.COMMITTED:
-                return deleted_at
-        raise Busy(
-            "cannot clear the settings of a deleted repository with this name: "
-            "concurrent edits conflict; try again"
-        )
-
-    async def last_deletion(self, name: RepositoryName) -> tuple[bool, int]:
-        """Return whether the repository exists, and the version of its last deletion."""
-        try:
-            return True, (await self._reads.read(name, Consistency.LINEARIZABLE)).deleted_at_version
-        except RepositoryAbsent as absent:
-            return False, absent.position.version if absent.position else 0
-
     async def exists(self, name: RepositoryName) -> bool:
         try:
             await self._reads.require_exists(name, Consistency.LINEARIZABLE)
@@ -538,8 +421,8 @@ class AccessEdits:
                 check_level(record, self._levels.current.active)
                 if "/" not in name or record is None:
                     continue
-                is_unlisted = lists.complete and not lists.holder(name)
-                if is_unlisted or not await self.exists(lists.resolve(RepositoryName.parse(name))):
+                is_listed = lists.holder(name) is not None
+                if not (is_listed and await self.exists(lists.resolve(RepositoryName.parse(name)))):
                     if tag_of(name) not in old:
                         raise RepositoryAbsent(f"repository {name} does not exist")
                     # A deleted repository's grants no longer count.
@@ -587,7 +470,7 @@ class AccessEdits:
         former owner in a pattern such as ``acme/*``. Other names are returned as given."""
         if name.endswith("/*"):
             return f"{self._access.state.present_owner(name.removesuffix('/*'))}/*"
-        if "/" not in name or not self._access.state.lists.enabled:
+        if "/" not in name:
             return name
         found = await self._access.resolve(RepositoryName.parse(check_name(name)), by)
         return (

@@ -142,7 +142,7 @@ class Forks:
             try:
                 who = await self._names.admit_creation(by, name)
             except AccessRefused:
-                if not self._catalog.enabled or isinstance(name, Resolved):
+                if isinstance(name, Resolved):
                     # A name that the caller cannot read appears absent.
                     await self._access.require(by, Right.ADMIN, name.key)
                 raise

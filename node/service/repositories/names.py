@@ -32,7 +32,7 @@ from node.catalog import wiki_edits
 from node.catalog.index import Kind
 from node.catalog.owner_edits import present_name
 from node.catalog.repositories import TRASH_DAYS, Listing, Lists, requested_name
-from node.catalog.repository_edits import NameTaken, Tags
+from node.catalog.repository_edits import Tags
 from node.catalog.wiki_edits import Followed
 from node.peers.catalog import live_listing
 from node.ports.errors import (
@@ -99,7 +99,6 @@ class NameService:
         self._access = access
         self._reads = reads
         self._writes = writes
-        self._edits = edits
         self._writer = writer
         self._quotas = quotas
 
@@ -130,14 +129,6 @@ class NameService:
         if parent:
             object_format = parent.chosen_format
         try:
-            await self._writer.prepare()
-            if writer:  # only the list knows which names were used before
-                await self._writer.enable(writer.name)
-            if not self._catalog.enabled:
-                with self._writer.unlisted():
-                    return await self._edits.create(
-                        name, by=by, head=head, key=key, parent=source, object_format=object_format
-                    )
             actor = (await admit()).name
             restores = (key or "").startswith(RESTORE_KEY_PREFIX) and self._is_cluster_admin(who)
             reservation = partial(self._reservation, name, parent, home, writer, restores)
@@ -209,8 +200,6 @@ class NameService:
         ``restores`` a backup may use an owner's former name, which repeating the rename
         replaces."""
         catalog = self._catalog
-        if not catalog.complete and catalog.get(name.key) is None:
-            await self._writer.adopt(name.key)
         reuse = True
         former = catalog.get(catalog.id_of(name.key))
         home = catalog.home_of(parent.repository) if parent else home
@@ -250,12 +239,7 @@ class NameService:
             placed_by = catalog.placement_id(
                 parent.repository if parent else catalog.id_of(name.key)
             )
-            if not catalog.complete:
-                voters = catalog.founders
-            elif parent:
-                voters = parent.voters
-            else:
-                voters = catalog.place(placed_by, home)
+            voters = parent.voters if parent else catalog.place(placed_by, home)
             listing = Listing(
                 voters.nodes,
                 placed_by=placed_by if parent or name.key in access.lists.entries else "",
@@ -325,11 +309,6 @@ class NameService:
             return await self._decided(name.key, who, edit, admit, unused)
 
         try:
-            await self._writer.prepare()
-            if not self._catalog.enabled and (permanent or not self._writer.wants_trash):
-                with self._writer.unlisted():
-                    return await self._edits.delete(name, by=by, key=key)
-            await self._writer.enable(actor)
             return await with_current_search(search_and_write)
         except (Busy, AccessRefused):
             raise
@@ -365,9 +344,6 @@ class NameService:
 
         who = await admit()
         await self._check_exists(name)
-        if not self._catalog.enabled and new.key != name.key and await self._edits.exists(new):
-            raise NameTaken(new)
-        await self._writer.enable(who.name)
         wiki = wiki_edits.wiki_of(self._access.stored, self._catalog.name_of(name.key))
         with await self._quotas.reserve_transfer(
             name.key, new.owner_id, wiki and self._catalog.id_of(wiki)
@@ -446,7 +422,6 @@ class NameService:
         """Sets how long newly deleted repositories stay in the trash.
         Raises ``ReadUnavailable`` if the write fails."""
         actor = (await self._access.require(by, Right.ADMIN)).name
-        await self._writer.enable(actor)
         await self._writer.update(
             actor, lambda lists: {} if lists.trash_days == days else {TRASH_DAYS: b"%d" % days}
         )

@@ -80,9 +80,6 @@ class OwnerRenames:
             raise RecordRefused(
                 "an open cluster has no accounts or groups: rename each repository instead"
             )
-        await self._access.refresh()
-        self._renamed(old, new, self._access.state)  # a mistyped name must not enable the list
-        await self._writer.enable(actor)
         progress = RenameProgress(
             await self._writer.change(actor, partial(self._renamed, old, new), admit) is not None
         )

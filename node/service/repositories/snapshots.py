@@ -8,12 +8,10 @@ from node.access.records import ACCESS_REPOSITORY, SYSTEM
 from node.ports.errors import ReadUnavailable, RepositoryAbsent, StorageError, TransportError
 from node.ports.journal import Held
 from node.protocol.consensus.outcome import OutcomeKind
-from node.protocol.features import Feature
 from node.protocol.messages import (
     SUMMARY_PAGE,
     History,
     HistoryEntry,
-    Summaries,
     Summary,
     SummaryPage,
 )
@@ -64,15 +62,13 @@ class NodeSnapshots:
             {node: (*each.public_keys, *each.retired_keys) for node, each in records.items()},
         )
 
-    async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage | None:
-        """Returns a page of copies sorted by ID, or only the copy of ``name``. Returns ``None`` if
-        the list of repositories is incomplete. If ``fresh`` is set, that list is first refreshed
-        from a majority."""
+    async def copies(self, after: str, *, name: str = "", fresh: bool = False) -> CopyPage:
+        """Returns a page of copies sorted by ID, or only the copy of ``name``. If ``fresh`` is set,
+        the list of repositories is first refreshed from a majority. Raises ``ReadUnavailable``."""
         catalog = self._cluster.catalog
         self._replicas.check()
-        await (self._refresh() if fresh else catalog.source.load())
-        if not catalog.complete:
-            return None
+        await (catalog.refresh() if fresh else catalog.source.load())
+        catalog.require_complete()
         own = [ACCESS_REPOSITORY.key] if after < ACCESS_REPOSITORY.key else []
         ids = (
             [catalog.id_of(name)]
@@ -110,40 +106,23 @@ class NodeSnapshots:
             after = page[-1].repository
         return rows
 
-    async def _refresh(self) -> None:
-        """Refreshes the catalog, since this node may have missed a new repository or the enabling
-        of the repository list."""
-        if Feature.REPOSITORY_LIST.allowed_at(self._storage.journal.levels.current.sending):
-            await self._cluster.catalog.refresh()
-
     async def stored(self, repository: RepoId) -> Register:
         """Returns this node's own copy, whether or not the node is a voter."""
         return (await self._replicas.get(repository)).register
 
-    async def known(self, node: NodeId, since: int) -> SummaryPage:
-        """Returns one page of repository IDs, including those of deleted repositories. The page
-        comes from the repository list, which has no versions, or from the given node's journal if
-        that list is incomplete. Raises ``ReadUnavailable``."""
-        journal = self._storage.journal
+    async def known(self, since: int) -> SummaryPage:
+        """Returns one page of repository IDs, including those of deleted repositories.
+        Raises ``ReadUnavailable``."""
         catalog = self._cluster.catalog
         self._replicas.check()
-        await self._refresh()
+        await catalog.refresh()
+        catalog.require_complete()
         # Ids never leave the list (N1), so paging by offset may repeat an id, but never skips one.
-        if catalog.complete:
-            ids, reached = await catalog.ids_at(since, SUMMARY_PAGE - (not since))
-            listed = tuple(
-                Summary(each, ORIGIN) for each in (ids if since else (ACCESS_REPOSITORY.key, *ids))
-            )
-            return SummaryPage(LISTED, reached, listed)
-        if node == self._env.config.me:
-            sequence, summaries = await journal.summaries(since, SUMMARY_PAGE)
-            return SummaryPage(journal.identity.journal, sequence, tuple(summaries))
-        try:
-            return await self._cluster.peers.request(
-                node, Summaries(since), timeout_s=QUERY_TIMEOUT_S
-            )
-        except TransportError as error:
-            raise ReadUnavailable(f"cannot list the repositories of {node}: {error}") from error
+        ids, reached = await catalog.ids_at(since, SUMMARY_PAGE - (not since))
+        listed = tuple(
+            Summary(each, ORIGIN) for each in (ids if since else (ACCESS_REPOSITORY.key, *ids))
+        )
+        return SummaryPage(LISTED, reached, listed)
 
     async def present(self, repository: RepoId, *, local: bool = False) -> Register:
         """Performs a linearizable read, or returns this node's copy if ``local`` is set.

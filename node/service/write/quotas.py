@@ -127,8 +127,6 @@ class QuotaService:
         would block writes to other repositories."""
         self._storage.fence.check()
         catalog = self._cluster.catalog
-        if not catalog.complete:
-            return await self._count_here(name)
         if "/" in name:
             holder = catalog.lists.holder(name)
             return await self._sum([holder] if holder else [], exact=exact)
@@ -170,26 +168,6 @@ class QuotaService:
             home = catalog.lists.home_id(key)
             sizes[home] = max(sizes[home], each.size_bytes)
         return sum(sizes.values())
-
-    async def _count_here(self, name: str) -> int:
-        """Measures usage from the local journal.
-        Every node stores every repository until the repository list is complete."""
-        journal = self._storage.journal
-        if "/" in name:
-            sizes = await journal.sizes([RepoId(name)])
-            return sum(sizes.values())
-
-        prefix = f"{name}/"
-        total = 0
-        after = prefix
-        while True:
-            rows = await journal.repositories(after, PAGE)
-            page = [row.repository for row in rows if row.repository.startswith(prefix)]
-            if not page:
-                return total
-            sizes = await journal.sizes(page)
-            total += sum(sizes.values())
-            after = page[-1]
 
     async def _refusal(self, repository: str, size_bytes: int, *, fresh: bool) -> str:
         limits = self.limits(repository)

@@ -113,12 +113,10 @@ class Writes:
         by: Credential,
         head: RefName | None,
         key: str | None,
-        after: int | None = None,
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
-        """Creates a repository, or returns REJECTED if it exists.
-        For the meaning of ``after``, see ``Submitted``."""
+        """Creates a listed repository, or returns REJECTED if it exists."""
 
         async def admit() -> Who:
             await self._access.require(by, Right.ADMIN, Creation(name.owner_id))
@@ -132,15 +130,9 @@ class Writes:
             admit,
             key=key,
             head=head,
-            after=after,
             parent=parent,
             object_format=object_format,
         )
-
-    async def delete(self, name: RepositoryName, *, by: Credential, key: str | None) -> Outcome:
-        admit = partial(self._access.require, by, Right.ADMIN, name.key)
-        who = await admit()
-        return await self._submit_without_refs(ChangeKind.DELETE, name, who.name, admit, key=key)
 
     async def point_head(
         self,
@@ -210,10 +202,6 @@ class Writes:
         except NodeError as error:
             return self._aborted(txn, error.sentence)
 
-    async def deleted_at(self, name: RepositoryName) -> int:
-        """Returns the version of the last deletion known to this node, or 0."""
-        return (await self._replicas.get(name.key)).register.deleted_at_version
-
     async def create_internal(
         self,
         name: RepositoryName,
@@ -234,7 +222,6 @@ class Writes:
         admit: Admit,
         key: str | None = None,
         head: RefName | None = None,
-        after: int | None = None,
         parent: str = "",
         object_format: ObjectFormat | None = None,
     ) -> Outcome:
@@ -257,7 +244,7 @@ class Writes:
                 parent=parent,
                 object_format=object_format or UNSET,
             )
-            write = WriteRequest(kind, name, request, admit, after=after, searched_to=searched_to)
+            write = WriteRequest(kind, name, request, admit, searched_to=searched_to)
             outcome = await self.submit(write)
             if key is not None and outcome.kind is OutcomeKind.REJECTED:
                 return await self.done_before(kind, name, key) or outcome
@@ -554,12 +541,8 @@ class Writes:
         Returns the version of the list of repositories that was used (N5)."""
         if write.admit is always:
             return write.list_version
-        catalog = self._cluster.catalog
         label = (await self._replicas.get(write.name.key)).register.labeled
-        if catalog.enabled:
-            list_version = await catalog.confirm(write.name, label)
-        else:
-            list_version = catalog.version
+        list_version = await self._cluster.catalog.confirm(write.name, label)
         await write.admit()
         return list_version
 
