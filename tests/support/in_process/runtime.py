@@ -406,12 +406,16 @@ class InProcessCluster:
             await until(lambda: all(map(self._is_ready, self.boxes.values())))
         else:
             await asyncio.sleep(1.0)
+            await until(lambda: all(map(self._has_lists, self.boxes.values())), every_s=0.05)
         return self
+
+    def _has_lists(self, box: Box) -> bool:
+        return box.runtime.cluster.catalog.complete and box.runtime.nodes.from_list
 
     def _is_ready(self, box: Box) -> bool:
         """A quorum is not enough, because some operations need every member."""
         hears_all = box.runtime.cluster.peers.silent.isdisjoint(self.boxes)
-        return box.service.status.state().write_ready and hears_all
+        return box.service.status.state().write_ready and hears_all and self._has_lists(box)
 
     async def __aexit__(self, *_: object) -> None:
         for box in self.boxes.values():
@@ -463,7 +467,9 @@ class InProcessCluster:
     async def delete(
         self, node: NodeId = A, name: RepositoryName = NAME, key: str | None = None
     ) -> Outcome:
-        return await self[node].service.names.delete(name, by=Credential(), key=key)
+        """Erases the repository, without the trash."""
+        names = self[node].service.names
+        return await names.delete(name, by=Credential(), key=key, permanent=True)
 
     async def push(
         self,
