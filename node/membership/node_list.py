@@ -75,6 +75,7 @@ class NodeListKeeper:
         Raises ``NodeError`` or ``edit``'s errors."""
 
         def write(lists: Lists) -> Mapping[str, bytes]:
+            self._cluster.catalog.require_complete()
             # After an operator has accepted a loss of history, the stored list may be older than
             # the list learned from peers.
             stored = decode_nodes(lists.cluster.get(NODES_KEY, b""))

@@ -63,7 +63,6 @@ class OutpostService:
         self._catalog = cluster.catalog
         self._access = access
         self._transitions = transitions
-        self._writer = writer
         self._scheduler = scheduler
 
     async def configure(

@@ -131,7 +131,6 @@ class NodeService:
         self._config = env.config
         self._clock = env.clock
         self._nodes = cluster.nodes
-        self._writer = writer
         self._keeper = keeper
         self._disk = disk
         self._readiness = readiness
@@ -436,7 +435,7 @@ class NodeService:
                 return nodes
             return edits.drain(nodes, node) if update.draining else edits.stop_draining(nodes, node)
 
-        edit(self._first_list)
+        edit(self._nodes.current)
         if node == self._config.me:
             if wanted not in (known, replace(known, url=self._config.urls[node])):
                 raise NodeChangeRefused(
@@ -451,7 +450,6 @@ class NodeService:
         return await self._keeper.change(actor, edit)
 
     async def _move(self, actor: str, node: NodeId, url: str, edit: Edit) -> None:
-        await self._check_same_members()
         self._nodes.use_address(node, url, actor)
         for _ in range(CONNECT_POLLS):
             if node not in self._cluster.peers.suspected:
@@ -561,7 +559,6 @@ class NodeService:
                 'set quorum to "majority" or "all"'
             )
         await self._keeper.refresh()
-        self._cluster.catalog.require_complete()
 
     @property
     def _now_s(self) -> int:
